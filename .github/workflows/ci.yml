@@ -46,6 +46,18 @@ jobs:
         with:
           name: test-times-${{ matrix.suite }}
           path: target/nextest/${{ matrix.suite }}/junit.xml
+  # Users install without a checkout, so no variable or configuration file of the project reaches this build.
+  install:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          path: source
+          fetch-depth: 0
+      - run: rustup toolchain install 1.95 --profile minimal
+      - run: cargo +1.95 install --locked --git "file://$GITHUB_WORKSPACE/source" --rev "$GITHUB_SHA" weft
+      - run: weft --version
   # Moves read the catalog, which differs between the oldest and the newest supported Postgres.
   moves:
     strategy:

@@ -18,11 +18,13 @@ pub enum Release {
     V0_4,
     /// Weft 0.5.
     V0_5,
+    /// Weft 0.6.
+    V0_6,
 }
 
 impl Release {
     /// The release that this build is, or will become.
-    pub const CURRENT: Self = Self::V0_5;
+    pub const CURRENT: Self = Self::V0_6;
 
     /// The release of a version such as `0.3.1`, unless this build does not know it.
     #[must_use]
@@ -33,6 +35,7 @@ impl Release {
             "3" => Some(Self::V0_3),
             "4" => Some(Self::V0_4),
             "5" => Some(Self::V0_5),
+            "6" => Some(Self::V0_6),
             _ => None,
         }
     }
@@ -46,6 +49,7 @@ impl Release {
             Self::V0_3 => 13,
             Self::V0_4 => 14,
             Self::V0_5 => 15,
+            Self::V0_6 => 16,
         }
     }
 }

@@ -56,6 +56,10 @@ const BORDERS: &[(&str, &[&str])] = &[
     ("host/os", &["wasmtime*", "weft-*"]),
     ("host/engine", &["axum", "clap", "weft-lattice", "weft-providers"]),
     ("host/providers", &["axum", "clap", "wasmtime*", "weft-api"]),
+    (
+        "host/values",
+        &["axum", "clap", "weft-api", "weft-engine", "weft-providers"],
+    ),
     ("host/runtime", &["axum", "clap", "weft-api", "weft-ingress"]),
     (
         "host/ingress",

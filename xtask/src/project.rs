@@ -179,26 +179,38 @@ impl Project {
 mod tests {
     use super::*;
 
-    /// The `strip` that cargo passes to the linker of `weft`, after all overrides of the profile.
-    fn strip_of_weft(profile: Profile) -> String {
+    /// The compilations of `cargo build` with these arguments.
+    fn unit_graph(args: &[&str]) -> serde_json::Value {
         let mut cargo = Project::find().unwrap().cargo();
-        cargo.args([
-            "build",
-            "--offline",
-            "--package",
-            "weft",
-            "--profile",
-            profile.name(),
-        ]);
+        cargo.args(["build", "--offline"]).args(args);
         // Only this unstable option shows the settings without a build.
         cargo
             .args(["--unit-graph", "-Zunstable-options"])
             .env("RUSTC_BOOTSTRAP", "1");
 
-        let graph: serde_json::Value =
-            serde_json::from_str(&sh::read(METADATA_LIMIT, &mut cargo).unwrap()).unwrap();
+        serde_json::from_str(&sh::read(METADATA_LIMIT, &mut cargo).unwrap()).unwrap()
+    }
+
+    /// The `strip` that cargo passes to the linker of `weft`, after all overrides of the profile.
+    fn strip_of_weft(profile: Profile) -> String {
+        let graph = unit_graph(&["--package", "weft", "--profile", profile.name()]);
         let root = graph["roots"][0].as_u64().unwrap() as usize;
         graph["units"][root]["profile"]["strip"].to_string()
+    }
+
+    #[test]
+    fn macros_and_the_host_share_the_parsers_of_wasm() {
+        let graph = unit_graph(&["--workspace", "--bin", "weft", "--example", "features"]);
+        let units = graph["units"].as_array().unwrap();
+
+        for name in ["wasmparser", "wit_parser", "wit_component"] {
+            let builds = units.iter().filter(|unit| unit["target"]["name"] == name);
+            assert_eq!(
+                builds.count(),
+                1,
+                "{name}: add the features that differ to xtask/features"
+            );
+        }
     }
 
     #[test]

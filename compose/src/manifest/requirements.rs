@@ -243,6 +243,7 @@ mod tests {
             (Release::V0_2, "fe629c92"),
             (Release::V0_3, "0108790a"),
             (Release::V0_4, "56a7b851"),
+            (Release::V0_5, "eb12a7ca"),
         ] {
             let file = format!(
                 "{}/../host/cli/tests/released/{commit}/manifest.schema.json",

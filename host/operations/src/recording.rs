@@ -35,9 +35,9 @@ use weft_control_plane::reconcile::RecordingStore;
 use weft_control_plane::secret::Vault;
 use weft_observability::metrics::Readings;
 use weft_observability::metrics::catalog::{RECORDINGS, RECORDINGS_SIZE, REHEARSED};
-use weft_runtime::tape::format::Recording;
 use weft_runtime::tape::{Finished, Sink};
 use weft_secrets::{KeyFileError, Keyring};
+use weft_values::recording::format::Recording;
 
 pub use self::collect::is_outdated;
 use self::disk::{Disk, Stored};

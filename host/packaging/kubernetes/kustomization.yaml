@@ -4,4 +4,4 @@ namespace: weft
 resources: [nats.yaml, hosts.yaml]
 images:
   # Set this to the registry and tag that you pushed the image to.
-  - { name: weft, newName: registry.example.com/weft, newTag: 0.5.0-dev }
+  - { name: weft, newName: registry.example.com/weft, newTag: 0.6.0-dev }

@@ -31,6 +31,9 @@ use weft_engine::component::imports::ActorImport;
 use weft_engine::component::inspect::is_replaceable;
 use weft_lattice::codec::Value;
 use weft_observability::metrics::CallPath;
+use weft_values::abi::{self, HostFunction, Returned};
+use weft_values::recording::json::With;
+use weft_values::wire::{LazySignature, Signature};
 
 use self::observed::Observed;
 pub use self::steps::{ByValue, ValueStep};
@@ -49,9 +52,6 @@ use crate::record::{Record, classify};
 use crate::spy::Capture;
 use crate::step::Step;
 use crate::store::{InstanceState, current_call};
-use crate::tape::json::With;
-use crate::value::abi::{self, HostFunction, Returned};
-use crate::value::wire::{LazySignature, Signature};
 
 /// A function among a component's imports, by position, as one call uses it.
 #[derive(Debug, Clone, Copy)]

@@ -1,8 +1,8 @@
 //! Runs actors on one machine.
 //!
 //! This crate contains everything between an incoming call and the guest. It must not know how calls arrive or what an
-//! operator configured: the host passes in a snapshot of the actors to serve. It builds on [`weft_engine`] and
-//! [`weft_providers`]. The modules form layers, which
+//! operator configured: the host passes in a snapshot of the actors to serve. It builds on [`weft_engine`],
+//! [`weft_providers`] and [`weft_values`]. The modules form layers, which
 //! `xtask/src/borders/modules.rs` checks. From the lowest to the highest:
 //!
 //! - [`tape`]: records an invocation, and plays it back.
@@ -46,5 +46,4 @@ pub mod step;
 pub mod store;
 pub mod tape;
 pub mod trace_context;
-pub mod value;
 pub mod web_route;

@@ -1,5 +1,7 @@
 //! Loads a component: gets its machine code, and links its imports, so that it can be instantiated.
 
+mod interfaces;
+
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -23,11 +25,11 @@ use weft_engine::component::{ComponentBytes, ComponentError, inspect};
 use weft_engine::digest::Digest;
 use weft_engine::engine::{Abi, Engine, EngineError};
 use weft_observability::HostMetrics;
+use weft_values::wire::LazySignature;
 
+use self::interfaces::{HostInterfaces, Interfaces};
 use crate::restore::Restorable;
 use crate::store::{InstanceState, Reserve};
-use crate::value::wire::LazySignature;
-use crate::{bindings, call};
 
 /// A component with all imports resolved, which can be instantiated any number of times.
 pub struct LoadedComponent {
@@ -131,6 +133,7 @@ impl LoadedComponent {
 /// Loads components into an engine: from the cache, or by compiling first.
 pub struct Loader {
     target: Arc<Target>,
+    interfaces: &'static dyn Interfaces,
     cache: AotCache,
     metrics: HostMetrics,
     slots: Option<PoolSlots>,
@@ -166,13 +169,14 @@ impl Target {
     }
 
     /// The linker for the components of `engine`. It is created again after the pool has grown.
-    fn linker(&self, engine: &wasmtime::Engine, abi: Abi) -> wasmtime::Result<Arc<Linker<InstanceState>>> {
+    fn linker(
+        &self,
+        engine: &wasmtime::Engine,
+        create: impl FnOnce() -> wasmtime::Result<Linker<InstanceState>>,
+    ) -> wasmtime::Result<Arc<Linker<InstanceState>>> {
         let mut linker = self.linker.lock();
         if !wasmtime::Engine::same(linker.engine(), engine) {
-            *linker = Arc::new(match abi {
-                Abi::Sync => bindings::linker(engine)?,
-                Abi::Async => bindings::async_linker(engine)?,
-            });
+            *linker = Arc::new(create()?);
         }
         Ok(linker.clone())
     }
@@ -188,6 +192,7 @@ impl Loader {
     ) -> Self {
         Self {
             target: Target::new(engine, linker),
+            interfaces: &HostInterfaces,
             slots: None,
             cache,
             metrics,
@@ -227,7 +232,10 @@ impl Loader {
             return Ok(second.clone());
         }
         let engine = first.engine.for_async()?;
-        let linker = bindings::async_linker(&engine.wasmtime()).map_err(EngineError::from)?;
+        let linker = self
+            .interfaces
+            .common(&engine.wasmtime(), Abi::Async)
+            .map_err(EngineError::from)?;
         if let Some(slots) = &self.slots {
             slots.shrink_to(first.engine.slots());
         }
@@ -409,16 +417,19 @@ impl Loader {
             path: path.to_owned(),
             source,
         };
-        let common = target.linker(component.engine(), abi).map_err(refused)?;
+        let engine = component.engine();
+        let common = target
+            .linker(engine, || self.interfaces.common(engine, abi))
+            .map_err(refused)?;
         let mut linker = Cow::Borrowed(&*common);
-        let types = component.component_type();
-        bindings::add_imported(&mut linker, &types, abi).map_err(refused)?;
-        for (number, import) in imports.iter().enumerate() {
-            call::add_to_linker(linker.to_mut(), number, import).map_err(refused)?;
-        }
+        self.interfaces
+            .add_imported(&mut linker, &component, &imports, abi)
+            .map_err(refused)?;
         let is_sealed = matches!(stage, Stage::Sealed(_));
         if is_sealed {
-            bindings::sealed::seal(linker.to_mut(), &component).map_err(refused)?;
+            self.interfaces
+                .seal(linker.to_mut(), &component)
+                .map_err(refused)?;
         }
         let pre = linker.instantiate_pre(&component).map_err(refused)?;
         let (functions, signatures) = exported_interfaces(&component)

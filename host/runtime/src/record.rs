@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use wasmtime::{PoolConcurrencyLimitError, Store};
 use weft_observability::metrics::{CallResult, InvocationRecord, Outcome, ShedReason, nanos};
+use weft_values::recording::format::Ending;
 
 use crate::error::{CallError, ErrorKind};
 use crate::invocation::{ActivityEnding, Caller, Invocation};
 use crate::spy::Capture;
 use crate::store::{InstanceState, explain_large_values};
-use crate::tape::format::Ending;
 
 /// Measurements of one invocation, recorded when it ends, even if it is dropped.
 pub struct Record {

@@ -3,11 +3,11 @@
 use serde_json::Value as Json;
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
+use weft_values::recording::format::FUNCTION;
+use weft_values::recording::json::{Out, Put as _};
 
 use crate::record::Answer;
 use crate::store::InstanceState;
-use crate::tape::format::FUNCTION;
-use crate::tape::json::{Out, Put as _};
 
 /// The action that a call performs on an instance of the callee.
 pub trait Step: Send {

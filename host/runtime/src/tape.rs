@@ -9,19 +9,16 @@
 //! random numbers.
 //!
 //! A tape is finished when its last reference is dropped. It then becomes part of its caller's tape, or goes to a [`Sink`].
-//! Most tapes are discarded, so a running tape only appends text to one buffer ([`log`]). This module must not know where
+//! Most tapes are discarded, so a running tape only appends text to one buffer ([`Log`]). This module must not know where
 //! recordings are stored, and leaves the removal of secrets to the sink.
 
 mod body;
 mod context;
-pub mod format;
+mod failures;
 pub mod http;
-pub mod json;
 mod links;
-mod log;
 mod player;
 pub(crate) mod stores;
-pub mod values;
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
@@ -39,10 +36,11 @@ use weft_compose::rollout::Percent;
 use weft_observability::metrics::Operation;
 use weft_observability::trace::{InvocationId, Span};
 use weft_secrets::Secret;
+use weft_values::recording::format::{self, Ending, Setup, Wait};
+use weft_values::recording::json::{Fields, Out, Put};
+pub(crate) use weft_values::recording::log::Effect;
+use weft_values::recording::log::Log;
 
-use self::format::{Ending, Setup, Wait};
-use self::json::{Fields, Out, Put};
-pub use self::log::Log;
 use self::player::Player;
 pub use self::player::{Played, Stop};
 use crate::actor_info::Rate;
@@ -105,6 +103,8 @@ pub struct Finished {
     pub parent: Option<u64>,
     /// Its content.
     pub log: Log,
+    /// The tapes of its calls on this host.
+    pub nested: Vec<Finished>,
 }
 
 /// Where an invocation comes from.
@@ -133,6 +133,7 @@ pub struct Tape {
     /// Whether exchanges are noted. Otherwise only the invocation's input and result are.
     is_active: bool,
     log: Mutex<Log>,
+    nested: Mutex<Vec<Finished>>,
 }
 
 thread_local! {
@@ -166,13 +167,6 @@ fn current() -> Option<Arc<Tape>> {
     CURRENT.with_borrow(Clone::clone)
 }
 
-/// Whether an exchange changes anything outside the invocation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Effect {
-    Reads,
-    Writes,
-}
-
 impl Tape {
     pub(crate) fn record(recorder: &Arc<Recorder>, origin: Origin, span: &Span) -> Arc<Self> {
         let (limits, mut log) = (&recorder.setup.actor.limits, Log::new());
@@ -193,6 +187,7 @@ impl Tape {
             },
             is_active,
             log: Mutex::new(log),
+            nested: Mutex::default(),
         })
     }
 
@@ -210,6 +205,7 @@ impl Tape {
                 mode,
                 is_active: true,
                 log: Mutex::new(Log::new()),
+                nested: Mutex::default(),
             }),
             played,
         )
@@ -219,6 +215,19 @@ impl Tape {
         match &self.mode {
             Mode::Record { .. } => None,
             Mode::Replay(player) => Some(player),
+        }
+    }
+
+    /// Keeps the tape of a call on this host, unless the log is full.
+    fn add_nested(&self, finished: Finished) {
+        let has_room = self.log.lock().admit_nested(&finished.log, size_of::<Finished>());
+        if has_room {
+            let mut nested = self.nested.lock();
+            // Most invocations make one nested call, and a `Vec` would allocate room for four.
+            if nested.is_empty() {
+                nested.reserve_exact(1);
+            }
+            nested.push(finished);
         }
     }
 
@@ -342,6 +351,7 @@ impl Tape {
 impl Drop for Tape {
     fn drop(&mut self) {
         let log = std::mem::take(self.log.get_mut());
+        let nested = std::mem::take(self.nested.get_mut());
         let (recorder, origin, id, trace_id) = match &mut self.mode {
             Mode::Replay(player) => return player.finish(&log),
             Mode::Record { .. } if !log.has_input() => return,
@@ -359,6 +369,7 @@ impl Drop for Tape {
             trace_id,
             parent,
             log,
+            nested,
         };
         let is_sampled = || {
             recorder
@@ -367,7 +378,7 @@ impl Drop for Tape {
                 .is_some_and(|share| !is_cancelled && rand::random_range(0..Percent::ALL.0) < share.0)
         };
         match origin {
-            Origin::Local(caller, span) => caller.log.lock().add_nested(finished(Some(*span))),
+            Origin::Local(caller, span) => caller.add_nested(finished(Some(*span))),
             Origin::Remote(span) => recorder.sink.hold(finished(Some(*span))),
             Origin::Outside if is_sampled() || is_wanted && recorder.failures.take(1, FAILURES_PER_S) => {
                 recorder.sink.keep(finished(None))

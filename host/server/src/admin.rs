@@ -21,13 +21,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
 use arc_swap::ArcSwap;
-use axum::extract::DefaultBodyLimit;
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::handler::Handler;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode};
-use axum::response::IntoResponse as _;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodFilter, MethodRouter, get, on};
 use axum::{Extension, Router, middleware};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
@@ -370,8 +372,19 @@ where
     H: Handler<T, Admin> + Serves<R, Arguments>,
     T: 'static,
 {
-    let filter = MethodFilter::try_from(method.clone()).expect("the method is a standard method of HTTP");
-    (method, path, on(filter, handler))
+    let handler = Arc::new(move |request, admin| handler.clone().call(request, admin).boxed());
+    (method.clone(), path, method_router(method, handler))
+}
+
+/// A handler whose type is erased. axum wraps each type of handler in a dozen generic layers, and the compiler proves again for each
+/// layer that the handler's future is `Send`. With a type for each route, that takes longer than all the rest of this crate.
+type AnyHandler = Arc<dyn Fn(Request, Admin) -> BoxFuture<'static, Response> + Send + Sync>;
+
+fn method_router(method: Method, handler: AnyHandler) -> MethodRouter<Admin> {
+    let filter = MethodFilter::try_from(method).expect("the method is a standard method of HTTP");
+    on(filter, move |State(admin): State<Admin>, request: Request| {
+        handler(request, admin)
+    })
 }
 
 fn router() -> Router<Admin> {

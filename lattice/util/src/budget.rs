@@ -25,7 +25,7 @@
 //! | series of endpoints and statements | `observability/src/metrics/details.rs` | [`Shares`] |
 //! | lines that wait for standard error | `observability/src/logs/queue.rs` | three times what it leaves free, and none of the host's part |
 //! | lines for `weft logs` | `server/src/logs.rs` | all that others leave: the largest writer gives way |
-//! | recordings in progress | `runtime/src/tape/json.rs` | all of them: another app's calls are served, but their large recordings are incomplete |
+//! | recordings in progress | `values/src/recording/json.rs` | all of them: another app's calls are served, but their large recordings are incomplete |
 //! | remembered cursors of keys | `runtime/src/bindings/key_value/cursor.rs` | all of them: another app's listing finds its place in the store again |
 //! | waiting runs of schedules | `control-plane/src/leader/schedules.rs` | all 10,000: further ticks are claimed later |
 //!

@@ -3,8 +3,7 @@
 //! Owns the layout in memory. Must not know names or attributes: [`super`] adds those.
 //!
 //! The SDK's instruments take a lock per reader for each record, which is 21 ns on one thread and up to 200 ns when two
-//! threads contend, and a request records six. These cost 16 to 34 ns either way, and no more with a second reader
-//! (`examples/record_cost.rs` measures both).
+//! threads contend, and a request records six. These cost 16 to 34 ns either way, and no more with a second reader.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -4,6 +4,7 @@
 mod full;
 mod group;
 mod kill;
+mod options;
 mod stack;
 
 use std::fs;

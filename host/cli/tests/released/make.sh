@@ -14,6 +14,12 @@
 # - `replicated` contains a backup of each provider of `replicated.yaml`, whose data was on the lattice's NATS server.
 # - `recorded` contains the sealed recordings (format 2) of a single host, and its root key. They replay on `components`.
 #
+# If the folder contains `ordered.yaml`, the script also needs `messenger.wasm` in GUESTS, openssl, and Pebble in PEBBLE. It then also makes
+# these fixtures, which need Weft 0.5 or later:
+# - `ordered` is the data folder of a controller with an ordered subscription, and `jetstream` has its stream, in which five messages wait.
+# - `server` and `member` are the data folders of two joined machines at 127.0.5.1. Their logins expire, and are renewed when they start.
+# - `https` is the data folder of a single host with a certificate for shop.example.com, which lasts 20 years. `https.pem` is its root.
+#
 #   COMMIT=73a01f6 WEFT=.../weft NATS_SERVER=.../nats-server GUESTS=.../target/guests ./make.sh
 #
 # WEFT is built from that commit. The components in GUESTS must contain no paths of the machine; those of an earlier release will
@@ -59,7 +65,7 @@ tell() {
 # stop NAME PID: ends the host, and deletes its previous fixture and the files that each build creates again
 stop() {
   kill "$2"; wait "$2"
-  rm -rf "$1" "$work/$1/aot" "$work/$1"/*.sock "$work/$1/lock"
+  rm -rf "$1" "$work/$1/aot" "$work/$1"/*.sock "$work/$1/lock" "$work/$1"/lattice/nats.{lock,pid}
 }
 # keep NAME PID: ends the host, and keeps its folder; its components are stored once for all folders
 keep() {
@@ -86,6 +92,14 @@ page() {
   for path; do git show "$COMMIT:$path" 2>/dev/null && return; done
   echo "$COMMIT contains none of these files: $*" >&2
   return 1
+}
+# machine NAME COMMAND...: a member of a joined lattice, with its process in $pid. Its relative paths name no folder of this machine.
+machine() {
+  local name=$1; shift
+  (cd "$work" && XDG_STATE_HOME=$work/state WEFT_NATS_SERVER=$NATS_SERVER exec "$WEFT" lattice "$@" --foreground --name "$name" --data "$name") \
+    >"$work/$name.out" 2>"$work/$name.log" &
+  pid=$!
+  until grep -q 'has joined' "$work/$name.out"; do kill -0 $pid; sleep 0.2; done
 }
 # rows PATTERN: the rows of the tables and the blocks with bytes of a document
 rows() { awk -v row="$1" '/^```hex/{b=1} b; /^```$/{b=0} !b && /^\|/ && $0 ~ row'; }
@@ -201,3 +215,55 @@ mkdir recorded
 cp -r "$work/recorded"/{recordings,root.key} recorded
 # Each recording names the absolute path of its key, outside the sealed part. A replay also finds the key beside the folder.
 sed -i "s|$work/recorded/||" recorded/recordings/*
+
+[ -e ordered.yaml ] || exit 0
+url=nats://127.0.0.1:42222
+"$NATS_SERVER" -a 127.0.0.1 -p 42222 --jetstream --store_dir "$work/ordered-nats" >"$work/ordered-nats.log" 2>&1 &
+nats_pid=$!
+sleep 1
+start reader host --nats "$url" --name reader --label role=reader
+reader_pid=$pid
+start ordered host --nats "$url" --name ordered --controller
+cp ordered.yaml "$GUESTS/messenger.wasm" "$work"
+"$WEFT" deploy "$work/ordered.yaml" --nats "$url"
+curl -sSf --data-binary handled "$http/publish/steps"
+until curl -sSf "$http/heard/handled" | grep -q '^1 '; do sleep 0.2; done
+# No other host may run the reader, so the next messages wait.
+kill $reader_pid; wait $reader_pid
+for body in slow:1000 later later later later; do curl -sSf --data-binary $body "$http/publish/steps"; done
+stop ordered $pid
+cp -r "$work/ordered" ordered
+kill $nats_pid; wait $nats_pid || true
+rm -rf jetstream
+cp -r "$work/ordered-nats/jetstream" jetstream
+
+machine server start --address 127.0.5.1 --http 127.0.5.1:18080
+server_pid=$pid
+on_server() { "$WEFT" "$@" --data "$work/server"; }
+machine member join 127.0.5.1 "$(on_server lattice invite host --output json | grep -o '"token": *"[^"]*"' | cut -d'"' -f4)" --http 127.0.5.2:18080
+printf 'hunter2' | on_server secret put kept/password
+cp app.yaml "$work"
+on_server deploy "$work/app.yaml"
+on_server actor place callee --host member
+http=http://127.0.5.2:18080
+until curl -sf "$http/mix" >/dev/null; do sleep 0.1; done
+fill
+sleep 3
+keep member $pid
+keep server $server_pid
+
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -addext subjectAltName=IP:127.0.0.1 \
+  -addext basicConstraints=CA:FALSE -keyout "$work/pebble.key" -out "$work/pebble.pem"
+lifetime=$((20 * 365 * 24 * 3600))
+cat >"$work/pebble.json" <<JSON
+{ "pebble": { "listenAddress": "127.0.0.1:42223", "managementListenAddress": "127.0.0.1:42224", "certificate": "$work/pebble.pem",
+  "privateKey": "$work/pebble.key", "certificateValidityPeriod": $lifetime, "profiles": { "default": { "validityPeriod": $lifetime } } } }
+JSON
+PEBBLE_VA_ALWAYS_VALID=1 PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 "$PEBBLE" -config "$work/pebble.json" >"$work/pebble.log" 2>&1 &
+until curl -sf --cacert "$work/pebble.pem" https://127.0.0.1:42224/roots/0 >https.pem; do sleep 0.2; done
+SSL_CERT_FILE=$work/pebble.pem start https up --https 127.0.0.1:0
+sed 's|path: / }|path: /, host: shop.example.com }|; /secrets:/,/password:/d' app.yaml >"$work/app.yaml"
+"$WEFT" deploy "$work/app.yaml" --data "$work/https"
+"$WEFT" https enable --yes --directory https://127.0.0.1:42223/dir --data "$work/https"
+until "$WEFT" get certificates --data "$work/https" | grep -q ' valid '; do sleep 0.2; done
+keep https $pid

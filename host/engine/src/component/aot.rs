@@ -17,8 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use hmac::{Hmac, Mac as _};
-use sha2::Sha256;
+use ring::hmac;
 use wasmtime::component::Component;
 use weft_observability::HostMetrics;
 use weft_observability::metrics::CacheResult;
@@ -333,7 +332,7 @@ pub(super) fn is_authentic(
 /// # Errors
 /// If the bytes can't be read.
 pub fn authenticate(key: &[u8; 32], path: &Path, bytes: &mut impl io::BufRead) -> io::Result<[u8; 32]> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).map_err(io::Error::other)?;
+    let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     let name = path.file_name().unwrap_or_default().as_encoded_bytes();
     mac.update(&(name.len() as u64).to_le_bytes());
     mac.update(name);
@@ -341,7 +340,7 @@ pub fn authenticate(key: &[u8; 32], path: &Path, bytes: &mut impl io::BufRead) -
         let read = bytes.fill_buf()?;
         mac.update(read);
         match read.len() {
-            0 => return Ok(mac.finalize().into_bytes().into()),
+            0 => return mac.sign().as_ref().try_into().map_err(io::Error::other),
             len => bytes.consume(len),
         }
     }

@@ -19,7 +19,7 @@ use weft_control_plane::desired::Desired;
 use weft_control_plane::mesh::Mesh;
 use weft_control_plane::progress::Progress;
 use weft_runtime::tape::Finished;
-use weft_runtime::tape::format::{FUNCTION, Recording, VERSION};
+use weft_values::recording::format::{FUNCTION, Recording, VERSION};
 
 use super::{Recordings, hidden, verdict};
 
@@ -277,8 +277,7 @@ fn recording_of(tape: &Finished) -> Recording {
             .filter_map(|call| u64::from_str_radix(call.span.as_ref()?, 16).ok())
             .collect();
         open.extend(
-            tape.log
-                .nested
+            tape.nested
                 .iter()
                 .rev()
                 .filter(|nested| nested.parent.is_some_and(|span| spans.contains(&span))),

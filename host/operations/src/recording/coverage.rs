@@ -9,7 +9,7 @@ use weft_compose::{
     ActorName, ActorRecord, Capability, LinkRecord, LinkTarget, Manifest, ProviderName, ProviderRecord,
     RouteRecord,
 };
-use weft_runtime::tape::format::{Call, FUNCTION, HTTP, Invocation, Recording};
+use weft_values::recording::format::{Call, FUNCTION, HTTP, Invocation, Recording};
 
 /// The actors of one revision, with their links.
 pub(super) type Actors = BTreeMap<ActorName, (ActorRecord, Vec<LinkRecord>)>;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use weft_api::{RecordingFile, RecordingSummary};
-use weft_runtime::tape::format::{Recording, VERSION};
 use weft_secrets::Keyring;
+use weft_values::recording::format::{Recording, VERSION};
 
 use super::sealed::{SealedFile, SealingKey};
 

@@ -17,10 +17,10 @@ use aho_corasick::AhoCorasick;
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use serde_json::{Value as Json, json};
-use weft_runtime::tape::format::{Call, Credentials, FUNCTION, HTTP, Invocation, MESSAGE, Recording};
 use weft_runtime::tape::http::is_credential;
-use weft_runtime::tape::json::{bytes_of, json_of};
 use weft_secrets::{Context, Keyring, Recipient, Sealed, Secret};
+use weft_values::recording::format::{Call, Credentials, FUNCTION, HTTP, Invocation, MESSAGE, Recording};
+use weft_values::recording::json::{bytes_of, json_of};
 
 const PARTS: &str = "$parts";
 const SECRET: &str = "$secret";

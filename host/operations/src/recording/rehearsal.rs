@@ -15,7 +15,7 @@ use weft_control_plane::reconcile::RecordingStore as _;
 use weft_control_plane::secret::opened::{name_of, secret_name, sources_of, sources_of_actor};
 use weft_observability::step;
 use weft_observability::trace::step::fail;
-use weft_runtime::tape::format::Recording;
+use weft_values::recording::format::Recording;
 
 use super::Recordings;
 use super::coverage::{Actors, BackendChanges, RouteChanges, have_same_rules, is_changed, unchecked_change};

@@ -19,8 +19,8 @@ use weft_ingress::invoke::GuestTasks;
 use weft_observability::HostMetrics;
 use weft_runtime::artifact::Components;
 use weft_runtime::tape::Played;
-use weft_runtime::tape::format::{Call, Credentials, FUNCTION, HTTP, Invocation, Recording, Setup};
 use weft_secrets::Secret;
+use weft_values::recording::format::{Call, Credentials, FUNCTION, HTTP, Invocation, Recording, Setup};
 
 pub use self::run::Loaded;
 use super::hidden::{self, Used};

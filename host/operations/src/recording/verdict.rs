@@ -8,9 +8,9 @@ use serde_json::Value as Json;
 use weft_compose::text::one_line;
 use weft_observability::Outcome;
 use weft_runtime::tape::Played;
-use weft_runtime::tape::format::{Body, Call, HTTP, Invocation, Recording};
-use weft_runtime::tape::json::bytes_of;
-use weft_runtime::tape::values::is_same_value;
+use weft_values::recording::format::{Body, Call, HTTP, Invocation, Recording};
+use weft_values::recording::json::bytes_of;
+use weft_values::recording::json::calls::is_same_value;
 
 use super::hidden::starred;
 

@@ -16,11 +16,11 @@ use weft_compose::text::excerpt;
 use weft_engine::component::inspect::is_variables;
 use weft_engine::engine::Abi;
 use weft_lattice::codec::Value;
+use weft_values::val_of;
 
 use super::function::{Interface, resource};
 use crate::invocation::Invocation;
 use crate::link::Links;
-use crate::value::val_of;
 
 /// Generated bindings, used only for their types. Later versions use the types of version 2, except for Postgres.
 mod wit {

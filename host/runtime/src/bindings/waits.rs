@@ -9,11 +9,11 @@ use wasmtime_wasi::p2::bindings::clocks::monotonic_clock;
 use wasmtime_wasi::p2::bindings::io::{poll, streams};
 use wasmtime_wasi::p2::{DynInputStream, DynPollable};
 use wasmtime_wasi::p3::bindings::clocks::monotonic_clock::Host as _;
+use weft_values::recording::format::Wait;
 
 use super::function::Context;
 use crate::store::InstanceState;
 use crate::tape::Tape;
-use crate::tape::format::Wait;
 
 type Pollable = Resource<DynPollable>;
 

@@ -10,6 +10,7 @@ use tokio::sync::{SemaphorePermit, oneshot};
 use wasmtime::ensure;
 use weft_compose::LinkOptions;
 use weft_lattice::codec::{Type, Value};
+use weft_values::abi::Returned;
 
 use super::{Imported, ImportedFunction, taped, through_link};
 use crate::bindings::function::{HeapLen as _, Held, hold};
@@ -18,7 +19,6 @@ use crate::error::{CallError, ErrorKind};
 use crate::invocation::Invocation;
 use crate::invocation::awaited::{AwaitedCalls, Ended, NOT_AN_IMPORT, Next};
 use crate::store::InstanceState;
-use crate::value::abi::Returned;
 
 /// The `err` that the SDKs return for an uncaught exception.
 const TEXT_OF_EXCEPTION: &str = "trap: the actor failed";

@@ -5,12 +5,12 @@ use wasmtime::component::{ComponentExportIndex, Instance};
 use wasmtime_wasi::I32Exit;
 use weft_compose::ActorRecord;
 use weft_engine::component::description::Description;
+use weft_values::recording::format::COMMAND;
+use weft_values::recording::json::{Out, Put as _};
 
 use crate::record::Answer;
 use crate::step::Step;
 use crate::store::InstanceState;
-use crate::tape::format::COMMAND;
-use crate::tape::json::{Out, Put as _};
 
 /// The interface of commands.
 pub const INTERFACE: &str = "wasi:cli/run";

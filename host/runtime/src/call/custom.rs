@@ -9,13 +9,13 @@ use weft_lattice::envelope::{Failure, FailureKind};
 use weft_observability::trace::{Span, service_name};
 use weft_providers::health::BackendError as _;
 use weft_remote::ExternalCall;
+use weft_values::wire::Signature;
 
 use super::{ImportedFunction, remote};
 use crate::error::{CallError, ErrorKind, TypeMismatch};
 use crate::invocation::Invocation;
 use crate::link::CustomLink;
 use crate::trace_context::wire_trace;
-use crate::value::wire::Signature;
 
 /// A call ends this long before its caller's deadline, so that the timeout is recorded as a failure of the provider.
 const REPORT_TIME: Duration = Duration::from_millis(5);

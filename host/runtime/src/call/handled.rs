@@ -10,6 +10,7 @@ use weft_observability::metrics::Operation;
 use weft_observability::stats::Handover;
 use weft_observability::trace::service_name;
 use weft_remote::called_by;
+use weft_values::wire::Signature;
 
 use super::awaited::Exception;
 use super::observed::Observed;
@@ -23,7 +24,6 @@ use crate::link::handling::{Handling, Verdict, begins_late, verdict};
 use crate::link::job_types::{JobTypes, parameter_names};
 use crate::link::queue::QueueLink;
 use crate::trace_context::stored_trace;
-use crate::value::wire::Signature;
 
 pub(super) async fn call(
     caller: &Invocation,

@@ -10,6 +10,7 @@ use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{self, Ring};
 use weft_observability::metrics::{CallPath, ShedReason};
 use weft_observability::trace::Span;
+use weft_values::wire::Signature;
 
 use crate::error::{CallError, ErrorKind, Oversized, TypeMismatch};
 use crate::group::RemoteActor;
@@ -17,7 +18,6 @@ use crate::invocation::Invocation;
 use crate::link::hosts::HostChoice;
 use crate::standbys::RemoteWrites;
 use crate::trace_context::wire_trace;
-use crate::value::wire::Signature;
 
 /// The end of the detail with which a host of any release rejects the call of an actor that it does not run.
 pub const NOT_HERE: &str = "does not run on this host";

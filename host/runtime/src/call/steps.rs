@@ -4,14 +4,14 @@ use serde_json::Value as Json;
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Func, Instance, Val};
 use weft_lattice::codec::Value;
+use weft_values::abi;
+use weft_values::recording::json::{Out, Put as _};
+use weft_values::wire::Signature;
 
 use crate::record::Answer;
 use crate::spy::{json_of_val, json_of_value};
 use crate::step::Step;
 use crate::store::InstanceState;
-use crate::tape::json::{Out, Put as _};
-use crate::value::abi;
-use crate::value::wire::Signature;
 
 /// A call of an actor, a client or a job.
 pub struct ValueStep<A> {

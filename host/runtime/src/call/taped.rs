@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 use weft_lattice::codec::Value;
+use weft_values::recording::format::FUNCTION;
+use weft_values::recording::json::calls::{FunctionCall, take_optional};
+use weft_values::recording::json::{Fields, Out, Put as _, Take, With};
+use weft_values::wire::Signature;
 
 use super::{ImportedFunction, awaited, failure};
 use crate::error::{CallError, ErrorKind, TypeMismatch};
 use crate::invocation::Invocation;
 use crate::step::Step;
-use crate::tape::format::FUNCTION;
-use crate::tape::json::{Fields, Out, Put as _, Take, With};
-use crate::tape::values::{FunctionCall, take_optional};
 use crate::tape::{Effect, Exchange, Tape};
-use crate::value::wire::Signature;
 
 /// Begins to record a call, including its retries, as one exchange. A function without a result counts as a write.
 pub(super) fn begin(

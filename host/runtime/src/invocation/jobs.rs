@@ -13,10 +13,10 @@ use weft_capabilities::sql::jobs::{JobsTable, NewJob, Schedule};
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 use weft_observability::metrics::ActorMetrics;
 use weft_observability::stats::Handover;
+pub use weft_values::recording::format::CurrentJob;
 
 use super::Invocation;
 use crate::link::queue::QueueLink;
-pub use crate::tape::format::CurrentJob;
 
 /// The state is allocated only if the invocation uses durable calls.
 #[derive(Default)]

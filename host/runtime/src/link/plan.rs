@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use weft_engine::component::description::Interface;
 use weft_lattice::codec::{Fit, Severity, Value, convert};
 use weft_observability::metrics::ActorMetrics;
+use weft_values::wire::Signature;
 
 use super::check::{Exporter, InterfaceFit, SIDES};
 use crate::error::{CallError, TypeMismatch};
-use crate::value::wire::Signature;
 
 /// The plan for the calls of one function. The default passes all values unchanged.
 #[derive(Default)]

@@ -10,13 +10,14 @@ use weft_compose::{Capability, DEFAULT_LINK, LinkRecord, LinkTarget, ProviderNam
 use weft_engine::component::description::Description;
 use weft_http::HttpClient;
 use weft_providers::{Backend, MEMORY, Provider};
+use weft_values::recording::format::Setup;
+use weft_values::recording::json::NoDatabase;
 
 use super::handling::{Handling, LinkState};
 use super::{LINK_KEYS, LinkTable, Targets};
 use crate::callee::RemoteIndex;
 use crate::tape::Recorder;
-use crate::tape::format::Setup;
-use crate::tape::stores::{NoDatabase, Taped};
+use crate::tape::stores::Taped;
 
 impl LinkTable {
     /// Makes the actor's invocations record themselves.

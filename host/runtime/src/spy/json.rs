@@ -107,7 +107,7 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::value::val_of;
+    use weft_values::val_of;
 
     #[test]
     fn both_kinds_of_values_look_alike_and_are_bounded() {

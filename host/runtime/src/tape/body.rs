@@ -10,9 +10,9 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 use http_body::{Body, Frame, SizeHint};
+use weft_values::recording::json::{Put, Take, bytes_of};
+use weft_values::recording::log::Side;
 
-use super::json::{Put, Take, bytes_of};
-use super::log::Side;
 use super::{Exchange, Stop, Tape, format};
 
 /// A body that is being recorded.

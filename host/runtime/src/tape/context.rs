@@ -6,17 +6,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use sha2::{Digest as _, Sha256};
 use wasmtime_wasi::{HostMonotonicClock, HostWallClock, WasiCtxBuilder};
-use weft_engine::digest::hex;
 use weft_observability::metrics::nanos;
+use weft_values::recording::log::new_seed;
 
 use super::Tape;
 
 const WALL: usize = 0;
 const MONOTONIC: usize = 1;
-
-pub(super) fn new_seed() -> String {
-    hex(&rand::random::<[u8; 32]>())
-}
 
 impl Tape {
     /// Gives a guest clocks and random numbers that this tape records. The monotonic clock starts at `start`.

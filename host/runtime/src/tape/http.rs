@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http::{HeaderValue, Request, Response};
 use http_body::Body;
 use http_body_util::{BodyExt as _, StreamBody};
 use serde_json::Value as Json;
 use wasmtime_wasi_http::{Error, WasiBody};
 use weft_compose::LinkOptions;
+use weft_values::recording::format::HTTP;
+use weft_values::recording::json::{Fields, Put, Take, With};
+use weft_values::recording::log::{INPUT, Side};
 
 use super::body::{Tee, play};
-use super::format::HTTP;
-use super::json::{Fields, Out, Put, Take, With, convert, enums};
-use super::log::{INPUT, Side};
 use super::{Effect, Exchange, Tape};
 
 /// A header or a field whose name contains one of these words holds a credential.
@@ -47,46 +47,6 @@ pub fn is_credential(name: &str) -> bool {
 /// Whether a header carries a trace, and so differs in each run.
 pub(super) fn is_of_trace(name: &str) -> bool {
     ["traceparent", "tracestate", "baggage", "x-weft-span"].contains(&name)
-}
-
-convert! {
-    impl for HeaderValue: |this, out| out.bytes(this.as_bytes()), |json| Self::from_maybe_shared(<Bytes as Take>::take(json)?).ok();
-    impl for HeaderName: |this, out| this.as_str().put(out), |json| json.as_str()?.parse().ok();
-    impl for HeaderMap: |this, out| out.list(this), |json| {
-        let mut headers = Self::new();
-        for (name, value) in <Vec<(HeaderName, HeaderValue)> as Take>::take(json)? {
-            headers.try_append(name, value).ok()?;
-        }
-        Some(headers)
-    };
-}
-
-// These are the errors that the host's client, its bodies and its links can give to a guest.
-enums! {
-    Error {
-        ConfigurationError, ConnectionLimitReached, ConnectionReadTimeout, ConnectionRefused, ConnectionTerminated, ConnectionTimeout,
-        DestinationIpProhibited, DestinationUnavailable, DnsError { rcode, info_code }, HttpProtocolError, HttpRequestBodySize(len),
-        HttpRequestDenied, HttpRequestHeaderSectionSize(len), HttpRequestMethodInvalid, HttpRequestUriInvalid, HttpRequestUriTooLong,
-        HttpResponseBodySize(len), HttpResponseHeaderSectionSize(len), HttpResponseIncomplete, HttpResponseTimeout,
-        InternalError(message), LoopDetected, TlsAlertReceived { alert_id, alert_message }, TlsCertificateError, TlsProtocolError
-    } else HttpProtocolError;
-}
-
-impl<B> Put for Response<B> {
-    fn put(&self, out: &mut Out) {
-        Fields(&[("status", &self.status().as_u16()), ("headers", self.headers())]).put(out);
-    }
-}
-
-impl Take for Response<()> {
-    fn take(json: &Json) -> Option<Self> {
-        let mut response = Response::builder()
-            .status(u16::take(&json["status"])?)
-            .body(())
-            .ok()?;
-        *response.headers_mut() = Take::take(&json["headers"])?;
-        Some(response)
-    }
 }
 
 type Sent = Result<Response<WasiBody>, Error>;

@@ -2,8 +2,8 @@
 
 use serde_json::Value as Json;
 use weft_compose::LinkOptions;
+use weft_values::recording::json::Take;
 
-use super::json::Take;
 use super::{Exchange, POLLED, Stop, Tape};
 use crate::error::CallError;
 

@@ -18,11 +18,10 @@ use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use weft_compose::injection::InjectedFailure;
 use weft_observability::metrics::{Operation, nanos};
-
-use super::format::{Call, FUNCTION, Invocation, TIMER, Wait};
-use super::json::json_of;
-use super::log::Log;
-use super::values::is_same_call;
+use weft_values::recording::format::{Call, FUNCTION, Invocation, TIMER, Wait};
+use weft_values::recording::json::calls::is_same_call;
+use weft_values::recording::json::json_of;
+use weft_values::recording::log::Log;
 
 /// How much longer than the whole original invocation a replay waits for one step.
 const PATIENCE: Duration = Duration::from_millis(500);

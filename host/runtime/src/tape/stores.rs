@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use weft_compose::DEFAULT_LINK;
+use weft_values::recording::json::{Put, Take, With};
 
-use super::json::{Put, Take, With};
 use super::{Effect, Exchange, current};
 
 /// A backend, or a transaction of a backend, whose operations are recorded.
@@ -68,4 +68,3 @@ mod messaging;
 mod sql;
 
 pub(crate) use self::key_value::{counts_pages, cursor_of_key, key_of_cursor};
-pub(crate) use self::sql::NoDatabase;

@@ -17,7 +17,7 @@ use weft_control_plane::config::Deployment;
 use weft_operations::recording::replay::{Replayed, Report};
 use weft_operations::recording::verdict::{Verdict, has_failed};
 use weft_project::app::files;
-use weft_runtime::tape::format::Recording;
+use weft_values::recording::format::Recording;
 
 use self::player::Player;
 use self::source::Source;

@@ -11,9 +11,9 @@ use weft_compose::recording::RecordPolicy;
 use weft_compose::{ActorRecord, AppName, LinkRecord, LinkTarget};
 use weft_runtime::link::Targets;
 use weft_runtime::snapshot::ActorState;
-use weft_runtime::tape::format::Setup;
 use weft_runtime::tape::{Recorder, Sink};
 use weft_secrets::Secret;
+use weft_values::recording::format::Setup;
 
 use super::SnapshotBuilder;
 use crate::condition::Condition;

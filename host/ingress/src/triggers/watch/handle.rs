@@ -17,8 +17,8 @@ use weft_runtime::snapshot::Snapshot;
 use weft_runtime::spy::json_of_bytes;
 use weft_runtime::step::Step;
 use weft_runtime::store::InstanceState;
-use weft_runtime::tape::format::CHANGE;
-use weft_runtime::tape::json::{Fields, Out, Put as _};
+use weft_values::recording::format::CHANGE;
+use weft_values::recording::json::{Fields, Out, Put as _};
 
 use super::{ON_DELETE, ON_SET, WATCHERS, WatchSource, position};
 use crate::triggers::run::{Context, Removed, redelivery_delay, retry_until_admitted};

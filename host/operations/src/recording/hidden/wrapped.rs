@@ -2,7 +2,7 @@
 //! that a replay gets the same bytes.
 
 use serde_json::{Value as Json, json};
-use weft_runtime::tape::json::json_of;
+use weft_values::recording::json::json_of;
 
 const BREAKS: &str = "breaks";
 /// The characters that end a line, also as a string of JSON has them.

@@ -33,11 +33,11 @@ use weft_runtime::link::LinkTable;
 use weft_runtime::routes::Routes;
 use weft_runtime::snapshot::{ActorState, Snapshot};
 use weft_runtime::start_up::StartUp;
-use weft_runtime::tape::format::{self, CHANGE, COMMAND, FUNCTION, HTTP, MESSAGE, Setup};
-use weft_runtime::tape::json::Take;
-use weft_runtime::tape::values::take_arguments;
 use weft_runtime::tape::{Played, Tape};
 use weft_secrets::Secret;
+use weft_values::recording::format::{self, CHANGE, COMMAND, FUNCTION, HTTP, MESSAGE, Setup};
+use weft_values::recording::json::Take;
+use weft_values::recording::json::calls::take_arguments;
 
 use super::{Replayer, Secrets, value_of};
 

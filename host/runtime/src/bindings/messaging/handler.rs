@@ -5,14 +5,14 @@ use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 use weft_capabilities::messaging::Message;
 use weft_engine::component::description::Description;
+use weft_values::recording::format::MESSAGE;
+use weft_values::recording::json::{Out, Put as _};
 
 use super::{BrokerMessage, resources, streams};
 use crate::record::Answer;
 use crate::spy::json_of_bytes;
 use crate::step::Step;
 use crate::store::InstanceState;
-use crate::tape::format::MESSAGE;
-use crate::tape::json::{Out, Put as _};
 
 /// The usual interface.
 pub const HANDLER: &str = "wasmcloud:messaging/handler@0.2.0";

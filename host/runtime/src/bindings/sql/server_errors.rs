@@ -5,12 +5,12 @@ use std::pin::pin;
 use futures::FutureExt as _;
 use wasmtime::component::{ComponentType, LinkerInstance, Lower};
 use weft_capabilities::sql::server_error::ServerError;
+use weft_values::recording::json::{Fields, Put, Take};
 
 use super::Context;
 use crate::invocation::Invocation;
 use crate::store::{InstanceState, current_call};
 use crate::tape::Effect;
-use crate::tape::json::{Fields, Put, Take};
 
 #[derive(ComponentType, Lower)]
 #[component(record)]

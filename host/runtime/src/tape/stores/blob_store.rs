@@ -9,54 +9,16 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
-use serde_json::Value as Json;
 use weft_capabilities::{
     BlobError, BlobRead, BlobStore, BlobWriter, Container, ContainerInfo, Listing, Object, ObjectInfo,
     ObjectPage,
 };
+use weft_values::recording::json::Put;
+use weft_values::recording::log::Side;
 
 use super::{Taped, through};
 use crate::tape::body::{Tee, play};
-use crate::tape::json::{Fields, Out, Put, Take, convert, enums, structs};
-use crate::tape::log::Side;
 use crate::tape::{Effect, Exchange};
-
-impl Put for Container {
-    fn put(&self, out: &mut Out) {
-        self.name().put(out);
-    }
-}
-
-impl Put for Object {
-    fn put(&self, out: &mut Out) {
-        (self.container(), self.name()).put(out);
-    }
-}
-
-impl Put for Listing<'_> {
-    fn put(&self, out: &mut Out) {
-        Fields(&[
-            ("prefix", &self.prefix),
-            ("cursor", &self.cursor),
-            ("limit", &self.limit),
-        ])
-        .put(out);
-    }
-}
-
-structs!(ContainerInfo { created_at } ObjectInfo { size, created_at } ObjectPage { names, cursor });
-enums! {
-    BlobError {
-        NoSuchContainer, ContainerExists, NoSuchObject, InvalidName { what, len_max }, OutOfRange { start, end, size }, AccessDenied,
-        TooLarge { what, len, len_max }, Full, Overloaded, Closed, Unavailable(message), Backend(source)
-    };
-}
-convert! {
-    impl for Box<dyn BlobWriter>: |_, out| ().put(out), |_| Some(Box::new(NoWriter));
-    impl for BlobRead:
-        |this, out| out.object([("size", this.size)]),
-        |json| Some(Self { size: Take::take(&json["size"])?, chunks: futures::stream::empty().boxed() });
-}
 
 type Answer<'a, T> = BoxFuture<'a, Result<T, BlobError>>;
 
@@ -163,18 +125,5 @@ impl BlobWriter for Writer {
             let commit = writer.exchange("blob.commit", Effect::Writes, &[("object", to)]);
             through(commit, writer.inner.commit(to)).await
         })
-    }
-}
-
-/// Stands in for a writer in a replay.
-struct NoWriter;
-
-impl BlobWriter for NoWriter {
-    fn write(&mut self, _: Bytes) -> Answer<'_, ()> {
-        Box::pin(async { Ok(()) })
-    }
-
-    fn commit<'a>(self: Box<Self>, _: &'a Object) -> Answer<'a, ()> {
-        Box::pin(async { Err(BlobError::Closed) })
     }
 }

@@ -5,30 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use serde_json::Value as Json;
 use weft_capabilities::{Bucket, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated};
 use weft_providers::OlderHosts;
+use weft_values::recording::json::{Fields, Put};
 
 use super::{Taped, through};
-use crate::tape::json::{Fields, Out, Put, Take, convert, enums, structs};
 use crate::tape::{Effect, current};
-
-impl Put for Bucket {
-    fn put(&self, out: &mut Out) {
-        self.name().put(out);
-    }
-}
-
-structs!(Page { keys, cursor });
-enums! {
-    Swap { Done, Changed(value) };
-    Updated { Done, Skipped, Sum(sum) };
-    KeyUpdate { Set { value, ttl }, Swap { expected, new, ttl }, Increment { delta, ttl }, Expire { ttl }, DeleteIf { expected } };
-    KeyValueError {
-        NoSuchStore, AccessDenied, EmptyKey, TooLarge { what, len, len_max }, NotANumber { key }, OutOfRange { key },
-        Full { bytes_max }, Overloaded, Closed, Unavailable(message), Backend(source)
-    };
-}
 
 /// The name of the exchange in which the host gives the end of a page a numeric cursor.
 const NEW_CURSOR: &str = "key-value.new-cursor";

@@ -4,28 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use serde_json::Value as Json;
-use weft_capabilities::messaging::{Guarantee, SubjectFault, Subscription};
+use weft_capabilities::messaging::{Guarantee, Subscription};
 use weft_capabilities::{Listen, Message, Messaging, MessagingError, Scope};
+use weft_values::recording::json::With;
 
 use super::{Taped, through};
 use crate::tape::http::is_of_trace;
-use crate::tape::json::{Fields, Out, Put, Take, With, convert, enums, structs};
 use crate::tape::{Effect, Exchange, current};
-
-structs!(Message {
-    subject,
-    body,
-    reply_to,
-    headers
-});
-enums! {
-    SubjectFault { EmptyToken, TooLong, BadCharacter, BadWildcard };
-    MessagingError {
-        BadSubject { subject, fault }, BadGroup { group }, BadHeader { name }, Denied { subject }, TooLarge { what, len, len_max },
-        NoResponders { subject }, Timeout { subject }, Overloaded, Closed, Unavailable(message), Backend(source)
-    };
-}
 
 type Answer<'a, T> = BoxFuture<'a, Result<T, MessagingError>>;
 

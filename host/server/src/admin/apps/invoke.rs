@@ -28,7 +28,7 @@ use weft_runtime::call::{ByValue, run};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::Invocation;
-use weft_runtime::value::signature_of;
+use weft_values::signature_of;
 
 use crate::admin::Admin;
 use crate::admin::security::access::Sender;

@@ -20,7 +20,7 @@ use weft_compose::release::Feature;
 use weft_compose::{AppName, HostName, Manifest};
 use weft_observability::trace::InvocationId;
 use weft_operations::recording::is_outdated;
-use weft_runtime::tape::format::VERSION;
+use weft_values::recording::format::VERSION;
 
 use super::traces::IdPattern;
 use crate::admin::Admin;

@@ -11,7 +11,7 @@ use weft_engine::component::ComponentBytes;
 use weft_operations::recording::hidden;
 use weft_project::app::source::{self, RegistrySettings};
 use weft_project::app::{files, generate};
-use weft_runtime::tape::format::{Call, Credentials, HTTP, Recording, Setup};
+use weft_values::recording::format::{Call, Credentials, HTTP, Recording, Setup};
 
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;

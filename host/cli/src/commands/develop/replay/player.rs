@@ -13,8 +13,8 @@ use weft_control_plane::data::DataDir;
 use weft_engine::profiler::Profiler;
 use weft_operations::recording::hidden::{Needles, find_credentials, secrets_in, starred};
 use weft_operations::recording::replay::{Loaded, Replayer, Report, Secrets, secrets_of};
-use weft_runtime::tape::format::{Call, Recording};
 use weft_secrets::Secret;
+use weft_values::recording::format::{Call, Recording};
 
 use super::changes::open_credentials;
 use super::source::{Source, artifacts_of};

@@ -8,8 +8,8 @@ use serde_json::{Value as Json, json};
 use weft_operations::recording::hidden::placeholder;
 use weft_operations::recording::replay::{Replayed, Report};
 use weft_operations::recording::verdict::{Verdict, outcome};
-use weft_runtime::tape::format::{Credentials, Recording, VERSION};
-use weft_runtime::tape::json::{bytes_of, json_of};
+use weft_values::recording::format::{Credentials, Recording, VERSION};
+use weft_values::recording::json::{bytes_of, json_of};
 
 use super::player::Player;
 use super::source::{ARTIFACTS, SUFFIX, Source, artifacts_of};

@@ -3,7 +3,7 @@
 use serde_json::Value as Json;
 use weft_operations::recording::replay::{Replayed, Report, name_of};
 use weft_operations::recording::verdict::{Verdict, label, outcome};
-use weft_runtime::tape::format::{Body, Call, FUNCTION, HTTP, Invocation};
+use weft_values::recording::format::{Body, Call, FUNCTION, HTTP, Invocation};
 
 use crate::table::{moment, text};
 

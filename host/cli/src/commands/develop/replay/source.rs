@@ -13,8 +13,8 @@ use weft_engine::digest::Digest;
 use weft_operations::recording::hidden;
 use weft_operations::recording::sealed::{self, SealedFile};
 use weft_project::app::files;
-use weft_runtime::tape::format::{Credentials, Recording};
 use weft_secrets::Keyring;
+use weft_values::recording::format::{Credentials, Recording};
 
 use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::failure::{Exit, Failure};
