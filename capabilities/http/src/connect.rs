@@ -1,12 +1,12 @@
 //! Opens connections: TCP, TLS, HTTP.
 
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
@@ -17,12 +17,15 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
+use tokio::task::coop::unconstrained;
 use tokio_rustls::TlsConnector;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::error_chain;
 use weft_tls::{Identity, Trust, Verify};
 
-use crate::error::{HttpError, of_connect, of_tls};
+use crate::Processed;
+use crate::error::{HttpError, is_refused, of_connect, of_tls};
 use crate::pool::{Connection, Key, Reservation, STREAMS_MAX, Sharing};
 use crate::proxy::Proxy;
 use crate::upload::Upload;
@@ -52,7 +55,11 @@ pub(crate) struct Connector {
 
 /// hyper's handle of a connection.
 pub(crate) enum Sender {
-    Http1(http1::SendRequest<Upload>),
+    Http1 {
+        sender: http1::SendRequest<Upload>,
+        /// Cancelled after hyper's side of the connection has been dropped.
+        ended: CancellationToken,
+    },
     Http2(http2::SendRequest<Upload>),
 }
 
@@ -61,7 +68,7 @@ impl Sender {
     pub(crate) async fn ready(&mut self) -> bool {
         let ready = async {
             match self {
-                Self::Http1(sender) => sender.ready().await,
+                Self::Http1 { sender, .. } => sender.ready().await,
                 Self::Http2(sender) => sender.ready().await,
             }
         };
@@ -70,24 +77,46 @@ impl Sender {
 
     pub(crate) fn is_closed(&self) -> bool {
         match self {
-            Self::Http1(sender) => sender.is_closed(),
+            Self::Http1 { sender, .. } => sender.is_closed(),
             Self::Http2(sender) => sender.is_closed(),
         }
     }
 
-    /// Sends a request. An error includes whether any part of it was sent.
+    /// Sends a request. An error includes whether the server may have processed it.
     pub(crate) async fn send(
         &mut self,
         request: Request<Upload>,
-    ) -> Result<Response<Incoming>, (hyper::Error, bool)> {
+    ) -> Result<Response<Incoming>, (HttpError, Processed)> {
         let sent = match self {
-            Self::Http1(sender) => sender.try_send_request(request).await,
+            // A request that is queued while another thread drops the connection stays in hyper's queue, and never gets an
+            // answer (hyperium/hyper#4122). A dropped connection has answered every request that it took from there.
+            Self::Http1 { sender, ended } => outcome_before(ended, sender.try_send_request(request))
+                .await
+                .ok_or((HttpError::ConnectionTerminated, Processed::No))?,
             Self::Http2(sender) => sender.try_send_request(request).await,
         };
+
         sent.map_err(|mut error| {
             let was_sent = error.take_message().is_none();
-            (error.into_error(), was_sent)
+            let error = error.into_error();
+            let processed = if !was_sent || is_refused(&error) {
+                Processed::No
+            } else {
+                Processed::Maybe
+            };
+            (HttpError::from(error), processed)
         })
+    }
+}
+
+/// Waits for `sent`. Returns `None` if it still has no outcome after `ended` was cancelled.
+async fn outcome_before<T>(ended: &CancellationToken, sent: impl Future<Output = T>) -> Option<T> {
+    let mut sent = pin!(sent);
+    tokio::select! {
+        biased;
+        outcome = &mut sent => Some(outcome),
+        // The outcome may have arrived since the poll above, or an exhausted task budget may have hidden it.
+        () = ended.cancelled() => unconstrained(sent).now_or_never(),
     }
 }
 
@@ -187,11 +216,15 @@ impl Connector {
             .max_headers(HEADERS_MAX)
             .handshake(TokioIo::new(stream))
             .await?;
+
+        let ended = CancellationToken::new();
+        let end = ended.clone();
         self.tasks.spawn(async move {
             // Errors of the connection are reported to the request that they affect.
             drop(connection.await);
+            end.cancel();
         });
-        Ok(Sender::Http1(sender))
+        Ok(Sender::Http1 { sender, ended })
     }
 
     /// The connection has one owner, so it keeps `share` until it is closed.
@@ -289,4 +322,30 @@ fn config(
         .map_err(|error| HttpError::ConfigurationError(error_chain(&error)))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config))
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::{BodyExt as _, Empty};
+
+    use super::*;
+
+    /// A connection that nobody polls leaves the request in hyper's queue, as a connection does that ends at that moment.
+    #[tokio::test(start_paused = true)]
+    async fn request_that_an_ended_connection_never_took_fails_as_unprocessed() {
+        let (stream, _server) = tokio::io::duplex(1_024);
+        let (sender, _connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
+        let ended = CancellationToken::new();
+        ended.cancel();
+        let mut sender = Sender::Http1 { sender, ended };
+
+        let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
+        let sent = sender.send(Request::new(Upload::new(body)));
+        let sent = tokio::time::timeout(Duration::from_secs(1), sent).await;
+
+        assert!(matches!(
+            sent,
+            Ok(Err((HttpError::ConnectionTerminated, Processed::No)))
+        ));
+    }
 }

@@ -38,7 +38,6 @@ use crate::body::Exchange;
 pub use crate::body::ResponseBody;
 use crate::connect::{Connector, Sender, through};
 pub use crate::error::HttpError;
-use crate::error::is_refused;
 pub use crate::policy::{AllowAll, AllowList, Allowed, HostPattern, Policy, Verdict};
 use crate::pool::{Key, Pool, Sharing};
 pub use crate::proxy::{Proxies, Proxy};
@@ -485,34 +484,22 @@ async fn exchange(
     let mut request = shape(request, &connection.sender, key, proxy)
         .map_err(invalid)?
         .map(Upload::new);
-    if matches!(connection.sender, Sender::Http1(_)) {
+    if matches!(connection.sender, Sender::Http1 { .. }) {
         frame_for_http1(&mut request).await.map_err(invalid)?;
     }
 
     let (waiting, progress) = (connection.waiting(), request.body().progress());
-    let sent = tokio::select! {
+    let response = tokio::select! {
         biased;
-        sent = connection.sender.send(request) => sent,
+        sent = connection.sender.send(request) => sent?,
         () = progress.stalled_for(first_byte_timeout) => {
             return Err((HttpError::ConnectionReadTimeout, Processed::Maybe));
         }
     };
-    match sent {
-        Ok(response) => {
-            if let Some(waiting) = waiting {
-                waiting.answered();
-            }
-            Ok((connection, response))
-        }
-        Err((error, was_sent)) => {
-            let taken = if !was_sent || is_refused(&error) {
-                Processed::No
-            } else {
-                Processed::Maybe
-            };
-            Err((HttpError::from(error), taken))
-        }
+    if let Some(waiting) = waiting {
+        waiting.answered();
     }
+    Ok((connection, response))
 }
 
 /// Adapts the request to the connection's HTTP version.
@@ -524,7 +511,7 @@ fn shape(
 ) -> Result<Request<RequestBody>, HttpError> {
     let uri = request.uri().clone();
     match sender {
-        Sender::Http1(_) => {
+        Sender::Http1 { .. } => {
             *request.version_mut() = Version::HTTP_11;
             let host =
                 HeaderValue::from_str(&key.authority()).map_err(|_| HttpError::HttpRequestUriInvalid)?;
