@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use rustix::process::Signal;
+use rustix::process::{Signal, getpid, getpriority_process, setpriority_process};
 
 use super::Region;
 
@@ -39,9 +39,11 @@ pub fn are_huge_pages_off() -> bool {
     unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0_u64, 0_u64, 0_u64, 0_u64) == 1 }
 }
 
-/// Lowers the priority of this thread, and of no other. If that fails, the thread keeps its priority.
+/// Sets the priority of this thread, and of no other, to `niceness` below that of the main thread. If that fails, the thread
+/// keeps its priority.
 pub fn lower_thread_priority(niceness: i32) {
-    let _ = rustix::process::nice(niceness);
+    // A new thread inherits the niceness of its creator, to which `nice` would add.
+    let _ = getpriority_process(Some(getpid())).and_then(|main| setpriority_process(None, main + niceness));
 }
 
 /// Asks the kernel to end this process first when memory runs out.
@@ -202,4 +204,21 @@ pub fn cpu_time_of(pid: u32) -> Option<std::time::Duration> {
     Some(std::time::Duration::from_millis(
         10 * (fields.next()?.ok()? + fields.next()?.ok()?),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thread_that_a_lowered_thread_starts_is_not_lowered_twice() {
+        fn lowered() -> i32 {
+            lower_thread_priority(1);
+            getpriority_process(None).unwrap()
+        }
+
+        let both = std::thread::spawn(|| (lowered(), std::thread::spawn(lowered).join().unwrap()));
+        let (creator, created) = both.join().unwrap();
+        assert_eq!(created, creator);
+    }
 }

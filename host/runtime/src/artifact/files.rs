@@ -30,6 +30,8 @@ pub(super) const UNPACKED: &str = "files";
 #[derive(Clone)]
 pub struct Files {
     pub(crate) folder: PathBuf,
+    /// The runtime of normal priority, which lists the folders.
+    pub(crate) runtime: tokio::runtime::Handle,
     _artifact: Arc<LazyComponent>,
 }
 
@@ -102,6 +104,7 @@ impl Components {
         }
         Ok(Files {
             folder,
+            runtime: self.runtime.clone(),
             _artifact: artifact,
         })
     }

@@ -2,8 +2,11 @@
 //!
 //! wasmtime charges nothing for a listing of WASI 0.2, and blocks a thread for each unread listing of WASI 0.3.
 
-use wasmtime::component::{Linker, Resource};
-use wasmtime_wasi::filesystem::{Descriptor, WasiFilesystemView as _};
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
+use wasmtime::component::{Linker, Resource, ResourceTable};
+use wasmtime_wasi::filesystem::{Descriptor, WasiFilesystemCtx, WasiFilesystemCtxView};
+use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
     DescriptorType, DirectoryEntry, ErrorCode, HostDescriptor as _,
 };
@@ -34,14 +37,26 @@ async fn list(
     state: &mut InstanceState,
     folder: Resource<Descriptor>,
 ) -> wasmtime::Result<Result<Vec<DirectoryEntry>, ErrorCode>> {
-    let entries = match state.filesystem().read_directory(folder).await {
-        Ok(listing) => state.table().delete(listing)?.into_iter().collect(),
-        Err(error) => Err(error),
-    };
+    let folder = state.table().get(&folder)?.clone();
+    let files = state.call().target().actor.files.as_ref();
+    let runtime = files.map_or_else(Handle::current, |files| files.runtime.clone());
+
+    // The blocking threads of a busy guest have a low priority, and nothing notices if other programs starve them.
+    let entries = AbortOnDropHandle::new(runtime.spawn(entries_of(folder))).await?;
     Ok(match entries {
         Ok(entries) => Ok(entries),
         Err(error) => Err(error.downcast()?),
     })
+}
+
+async fn entries_of(folder: Descriptor) -> FsResult<Vec<DirectoryEntry>> {
+    let mut files = WasiFilesystemCtxView {
+        ctx: &mut WasiFilesystemCtx::default(),
+        table: &mut ResourceTable::new(),
+    };
+    let folder = files.table.push(folder)?;
+    let listing = files.read_directory(folder).await?;
+    files.table.delete(listing)?.into_iter().collect()
 }
 
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
