@@ -1,9 +1,11 @@
 //! Builds weft and starts a host that serves the example shop or the given files, or with `--hosts` a lattice of
 //! several hosts.
 
+use std::ffi::OsString;
+use std::io::PipeWriter;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, ExitStatus};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
@@ -17,10 +19,12 @@ use crate::sh;
 const BUILD_LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
 /// The script that starts a lattice on this machine.
 const LATTICE: &str = include_str!("up/lattice.sh");
+/// The script that starts a console for the shop, and prints their addresses.
+const WELCOME: &str = include_str!("up/welcome.sh");
 /// Each host takes some 30 MiB and a port.
 const HOSTS_MAX: u32 = 20;
-/// The default address of `weft up`.
-const ADDRESS: &str = "127.0.0.1:8080";
+/// The default data folder of `weft up`.
+const DATA: &str = ".weft";
 
 /// Replaces this process by the host, and returns only if that fails. With `release` the build is
 /// optimized.
@@ -31,9 +35,38 @@ pub fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<
     // A missing tool must show before minutes of compiling.
     let tools = [serves_shop.then_some(Tool::Wasm), hosts.map(|_| Tool::Nats)];
     setup::run(project, tools.iter().flatten())?;
-    if serves_shop {
-        actors::run(project, &actors::SHOP)?;
+
+    let built = std::thread::scope(|scope| {
+        let shop = serves_shop.then(|| scope.spawn(build_shop));
+        let built = build_weft(project, release)?;
+        if let Some(shop) = shop {
+            shop.join()
+                .map_err(|_| anyhow!("the build of the shop panicked"))??;
+        }
+        anyhow::Ok(built)
+    })?;
+    if !built.success() {
+        return Ok(sh::exit_code(built));
     }
+
+    let folder = if release { "release" } else { "debug" };
+    let weft = project.target_dir()?.join(folder).join("weft");
+    if let Some(hosts) = hosts {
+        return lattice(project, &weft, hosts);
+    }
+
+    let mut up = Command::new(&weft);
+    up.arg("up");
+    if serves_shop {
+        up.arg(project.shop().join("app.yaml"));
+        up.stdout(start_welcome(&weft, args)?);
+    }
+    // The host replaces this process, so it receives the signals that are sent to xtask.
+    let error = up.args(args).exec();
+    Err(anyhow!(error).context(format!("failed to start {}", weft.display())))
+}
+
+fn build_weft(project: &Project, release: bool) -> anyhow::Result<ExitStatus> {
     let mut cargo = project.cargo();
     cargo.args(["build", "--workspace", "--bin", "weft"]);
     if release {
@@ -42,32 +75,38 @@ pub fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<
         // xtask/examples/features.rs explains this.
         cargo.args(["--example", "features"]);
         eprintln!(
-            "Building weft for development, which takes 10 to 30 minutes on two cores the first time. `cargo xtask up --release` builds it for \
-             production: slower to build, several times as fast"
+            "Building weft and the shop for development, which takes 8 to 25 minutes on two cores the first time. `cargo xtask up --release` \
+             builds weft for production: slower to build, several times as fast"
         );
     }
-    let built = sh::foreground(BUILD_LIMIT, &mut cargo)?;
-    if !built.success() {
-        return Ok(sh::exit_code(built));
-    }
-    let folder = if release { "release" } else { "debug" };
-    let weft = project.target_dir()?.join(folder).join("weft");
-    if let Some(hosts) = hosts {
-        return lattice(project, &weft, hosts);
-    }
-    let mut up = Command::new(&weft);
-    up.arg("up");
-    if serves_shop {
-        up.arg(project.shop().join("app.yaml"));
-        let address = std::env::var("WEFT_HTTP").unwrap_or_else(|_| ADDRESS.to_owned());
-        eprintln!(
-            "{}",
-            example_commands(address_of(args).unwrap_or(&address), &weft)
-        );
-    }
-    // The host replaces this process, so it receives the signals that are sent to xtask.
-    let error = up.args(args).exec();
-    Err(anyhow!(error).context(format!("failed to start {}", weft.display())))
+
+    sh::foreground(BUILD_LIMIT, &mut cargo)
+}
+
+/// Builds the shop's actors at a low priority, so that they use the processors that are idle while the host's last crates compile.
+fn build_shop() -> anyhow::Result<()> {
+    let mut xtask = Command::new("nice");
+    xtask
+        .arg(std::env::current_exe()?)
+        .arg("actors")
+        .args(actors::SHOP);
+
+    sh::read(BUILD_LIMIT, &mut xtask).context("failed to build the shop")?;
+    Ok(())
+}
+
+/// Starts [`WELCOME`], and returns the pipe for the host's output. The script ends when that pipe is closed.
+fn start_welcome(weft: &Path, args: &[String]) -> anyhow::Result<PipeWriter> {
+    let data = data_of(args)
+        .map(OsString::from)
+        .or_else(|| std::env::var_os("WEFT_DATA"));
+    let (reader, writer) = std::io::pipe()?;
+
+    let mut script = Command::new("sh");
+    script.args(["-c", WELCOME, "welcome.sh"]);
+    script.arg(weft).arg(data.unwrap_or_else(|| DATA.into()));
+    script.stdin(reader).spawn().context("failed to start sh")?;
+    Ok(writer)
 }
 
 /// Replaces this process by a script that starts three NATS servers and `hosts` hosts, and places the shop's actors on them.
@@ -104,31 +143,14 @@ fn is_file_to_serve(arg: &str) -> bool {
     !arg.starts_with('-') && matches!(extension, Some("wasm" | "yaml" | "yml"))
 }
 
-/// The value of `--http`.
-fn address_of(args: &[String]) -> Option<&str> {
+/// The value of `--data`.
+fn data_of(args: &[String]) -> Option<&str> {
     args.iter()
         .enumerate()
-        .find_map(|(at, arg)| match arg.strip_prefix("--http")? {
+        .find_map(|(at, arg)| match arg.strip_prefix("--data")? {
             "" => args.get(at + 1).map(String::as_str),
             rest => rest.strip_prefix('='),
         })
-}
-
-fn example_commands(address: &str, weft: &Path) -> String {
-    let weft = weft.display();
-    format!(
-        "
-The shop will be at http://{address}/ once it is ready. To try in another terminal:
-
-  curl -X POST {address}/api/seed
-  curl {address}/api/products
-  curl --json '{{\"customer\": \"Ada\", \"lines\": [{{\"product\": \"rug\", \"quantity\": 3}}]}}' {address}/api/orders
-  actors/examples/shop/load -u http://{address} -s 60
-  {weft} link put catalog wasi:keyvalue --to spare
-
-actors/examples/shop/README.md explains them.
-"
-    )
 }
 
 #[cfg(test)]
@@ -164,18 +186,15 @@ mod tests {
     }
 
     #[test]
-    fn printed_examples_use_the_address_of_the_host() {
-        let address = |args: &[&str]| {
+    fn console_uses_the_data_folder_of_the_host() {
+        let data = |args: &[&str]| {
             let args: Vec<_> = args.iter().map(|arg| (*arg).to_owned()).collect();
-            address_of(&args).map(str::to_owned)
+            data_of(&args).map(str::to_owned)
         };
-        assert_eq!(address(&["--data", "d", "--http", "[::]:80"]).unwrap(), "[::]:80");
-        assert_eq!(address(&["--http=127.0.0.1:81"]).unwrap(), "127.0.0.1:81");
-        assert_eq!(
-            address(&["--https", "[::]:443", "--http=[::]:80"]).unwrap(),
-            "[::]:80"
-        );
-        assert_eq!(address(&["--https", "[::]:443"]), None);
-        assert_eq!(address(&["--http"]), None);
+        assert_eq!(data(&["--http", "[::]:80", "--data", "d"]).unwrap(), "d");
+        assert_eq!(data(&["--data=d"]).unwrap(), "d");
+        assert_eq!(data(&["--database", "e", "--data=d"]).unwrap(), "d");
+        assert_eq!(data(&["--database", "e"]), None);
+        assert_eq!(data(&["--data"]), None);
     }
 }

@@ -112,6 +112,7 @@ The shop is at http://127.0.0.1:$first/ and at each of the $((count - 1)) ports 
 
   curl -X POST http://127.0.0.1:$first/api/seed
   curl http://127.0.0.1:$((first + count - 1))/api/products
+  $weft console --nats $url
   $weft get hosts --nats $url
   $weft get actors --nats $url
   $weft actor place catalog --host h1 --nats $url
