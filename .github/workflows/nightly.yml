@@ -28,6 +28,19 @@ jobs:
           cache: ${{ matrix.command }}
       - uses: sigstore/cosign-installer@v3
       - run: cargo xtask ${{ matrix.command }}
+  # Other runs generate the same inputs each time.
+  new-seeds:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-trixie
+      options: --init --privileged
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/tools
+        with:
+          cache: slow
+      - run: PROPTEST_RNG_SEED=${{ github.run_id }} cargo xtask test --suite default --suite slow
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

@@ -17,5 +17,4 @@ pub mod stream;
 pub mod subject;
 #[cfg(any(test, feature = "test-util"))]
 pub mod testing;
-pub mod timer;
 pub mod transport;

@@ -26,26 +26,25 @@ use self::region::{DigestStatus, Region};
 pub use crate::envelope::Standing;
 use crate::envelope::{Digest, Heartbeat, Record};
 use crate::subject::Address;
-use crate::timer::Timer;
 
 /// How often a host sends a heartbeat, and a region leader a digest.
-pub(crate) const HEARTBEAT: Timer = Timer::from_secs(1);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// A host without a heartbeat for this long is suspect.
-pub(crate) const SUSPECT_AFTER: Timer = Timer::from_secs(3);
+pub(crate) const SUSPECT_AFTER: Duration = Duration::from_secs(3);
 
 /// A host without a heartbeat for this long is gone.
-pub(crate) const GONE_AFTER: Timer = Timer::from_secs(6);
+pub(crate) const GONE_AFTER: Duration = Duration::from_secs(6);
 
 /// A host without its own heartbeat or another's digest for this long is isolated.
-pub(crate) const ISOLATED_AFTER: Timer = Timer::from_secs(2);
+pub(crate) const ISOLATED_AFTER: Duration = Duration::from_secs(2);
 
 /// After a late digest, a host subscribes to its own heartbeat for this long. Digests that arrive close to the host's
 /// tick alternate between early and late, and the subscription should not flap with them.
-const SELF_CHECK_DURATION: Timer = Timer::from_secs(10);
+const SELF_CHECK_DURATION: Duration = Duration::from_secs(10);
 
 /// How long the second host by rank waits for a digest before it takes over. Each further rank waits a second longer.
-const TAKE_OVER_AFTER: Timer = Timer::from_secs(2);
+const TAKE_OVER_AFTER: Duration = Duration::from_secs(2);
 
 /// The highest rank that lengthens this wait: if so many hosts are gone at once, the order matters less.
 const TAKE_OVER_RANK_MAX: u32 = 6;
@@ -54,7 +53,7 @@ const TAKE_OVER_RANK_MAX: u32 = 6;
 const REGIONS_MAX: usize = 256;
 
 /// How long a starting host waits for the digest that tells it which hosts there are.
-pub const JOIN_WAIT: Timer = Timer::from_secs(3);
+pub const JOIN_WAIT: Duration = Duration::from_secs(3);
 
 /// The membership as one host sees it.
 pub struct View {
@@ -146,7 +145,7 @@ impl View {
             subscription: HeartbeatSubscription::Own,
             term: None,
             digests_sent: 0,
-            last_leader_digest: now + JOIN_WAIT.get().saturating_sub(TAKE_OVER_AFTER.get()),
+            last_leader_digest: now + JOIN_WAIT.saturating_sub(TAKE_OVER_AFTER),
         }
     }
 
@@ -192,8 +191,8 @@ impl View {
         let mut effects = Vec::new();
         self.number += 1;
         let silence = now.saturating_sub(self.last_received);
-        self.isolated = silence > ISOLATED_AFTER.get();
-        if silence > HEARTBEAT.get() {
+        self.isolated = silence > ISOLATED_AFTER;
+        if silence > HEARTBEAT {
             self.last_late = now;
         }
         let wants_all = if self.isolated {
@@ -204,7 +203,7 @@ impl View {
         };
         let subscription = if wants_all {
             HeartbeatSubscription::All
-        } else if now.saturating_sub(self.last_late) < SELF_CHECK_DURATION.get() {
+        } else if now.saturating_sub(self.last_late) < SELF_CHECK_DURATION {
             HeartbeatSubscription::Own
         } else {
             HeartbeatSubscription::Nothing
@@ -272,11 +271,11 @@ impl View {
     /// before it publishes.
     fn update_leadership(&mut self, now: Duration) -> bool {
         let rank = self.rank_of(&self.me.address);
-        let waits = HEARTBEAT.get() * rank.saturating_sub(1).min(TAKE_OVER_RANK_MAX);
+        let waits = HEARTBEAT * rank.saturating_sub(1).min(TAKE_OVER_RANK_MAX);
         let since_digest = now.saturating_sub(self.last_leader_digest);
         let may_lead = self.me.standing != Standing::Gone;
         let is_first = may_lead && rank == 0;
-        let takes_over = since_digest > TAKE_OVER_AFTER.get() + waits;
+        let takes_over = since_digest > TAKE_OVER_AFTER + waits;
         let leads = is_first && self.has_joined(since_digest)
             || may_lead && takes_over
             || self.reports_own_departure();
@@ -313,7 +312,7 @@ impl View {
 
     /// Whether this host knows the others of its region, or has waited long enough for a digest of them.
     fn has_joined(&self, since_digest: Duration) -> bool {
-        !self.incomplete_regions.contains(&self.region) || since_digest > TAKE_OVER_AFTER.get()
+        !self.incomplete_regions.contains(&self.region) || since_digest > TAKE_OVER_AFTER
     }
 
     fn own_region(&mut self) -> &mut Region {
@@ -365,8 +364,7 @@ impl View {
 
     /// Records that this host received its own heartbeat or, which proves as much, another's digest.
     fn record_own_heartbeat(&mut self, now: Duration) {
-        if std::mem::take(&mut self.isolated) || now.saturating_sub(self.last_received) > ISOLATED_AFTER.get()
-        {
+        if std::mem::take(&mut self.isolated) || now.saturating_sub(self.last_received) > ISOLATED_AFTER {
             // Heartbeats missed meanwhile don't mean that hosts failed.
             self.regions
                 .values_mut()

@@ -17,6 +17,8 @@ pub mod route;
 mod server;
 mod upkeep;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -30,14 +32,13 @@ pub use self::server::{ServeError, Server, ServerStats, is_failure_reported, rep
 use crate::envelope::{Failure, FailureKind, InvocationId, Trace};
 use crate::stream::Offer;
 use crate::subject::Address;
-use crate::timer::Timer;
 
 /// The maximum depth of nested calls. The limit within a single host is the same.
 pub const HOPS_MAX: u8 = 32;
 
 /// How long a draining host keeps replying (that it is draining) after its last call ended. A heartbeat and a digest
 /// notify the other hosts within two seconds; another second covers requests in transit.
-pub(crate) const DRAIN_LINGER: Timer = Timer::from_secs(3);
+pub(crate) const DRAIN_LINGER: Duration = Duration::from_secs(3);
 
 /// The prefix of the caller's name in a client's call. The host that accepts the call adds the prefix and keeps it when
 /// it forwards the call, so the next host knows the origin. All released versions add it.

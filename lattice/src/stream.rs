@@ -32,7 +32,6 @@ use self::windows::LargeWindows;
 pub(crate) use self::windows::Owner;
 use crate::envelope::{Side, StreamId};
 use crate::subject::{Address, Subject, Subjects};
-use crate::timer::Timer;
 use crate::transport::{Transport, TransportError};
 
 /// Unread bytes that all streams of a host may hold beyond their small windows.
@@ -51,10 +50,10 @@ pub const FRAME_DATA_MAX: usize = 32 << 10;
 pub(crate) const FRAME_COST_MIN: u64 = 1 << 10;
 
 /// How often an end sends a keep-alive if it has sent nothing else.
-const KEEP_ALIVE_INTERVAL: Timer = Timer::from_secs(5);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An end that received nothing for this long considers the other end gone. Membership usually notices sooner.
-const SILENCE_MAX: Timer = Timer::from_secs(20);
+const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// How long to wait for frames that a keep-alive reports as sent. A keep-alive can overtake data frames.
 const MISSING_FRAMES_TIMEOUT: Duration = Duration::from_secs(3);

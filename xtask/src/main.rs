@@ -54,7 +54,7 @@ enum Command {
     },
     /// Run the default suite of tests, or others
     ///
-    /// Tools and guests that are missing are set up first. cargo-nextest runs the tests if it is installed, and otherwise `cargo test`.
+    /// Tools and guests that are missing are set up first. cargo-nextest runs the tests. Without it, the default suite uses `cargo test`.
     Test(test::Args),
     /// Run the tests of the lattice for longer, then cause failures of real hosts and see what is lost
     Faults(LabArgs),

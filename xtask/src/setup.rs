@@ -10,6 +10,7 @@ pub mod console;
 mod debian;
 pub mod js;
 mod machine;
+pub(crate) mod nextest;
 pub mod published;
 mod releases;
 mod servers;
@@ -82,6 +83,8 @@ pub enum Tool {
     Bench,
     /// mdBook, from conda-forge if the machine has micromamba, and otherwise compiled by cargo
     Mdbook,
+    /// cargo-nextest, from conda-forge if the machine has micromamba, and otherwise compiled by cargo
+    Nextest,
     /// s3s-fs, a server of S3's protocol, compiled by cargo
     S3,
     /// The `weft` of the last releases, compiled by cargo from their commits
@@ -123,7 +126,7 @@ impl Tool {
     }
 
     fn may_compile(self) -> bool {
-        matches!(self, Self::Mdbook | Self::S3 | Self::Releases)
+        matches!(self, Self::Mdbook | Self::Nextest | Self::S3 | Self::Releases)
     }
 
     fn ensure(self, project: &Project, cache: &Cache) -> anyhow::Result<Vec<Link>> {
@@ -159,6 +162,7 @@ impl Tool {
             Self::Tinyproxy => servers::TINYPROXY.ensure(cache)?,
             Self::Bench => no_links(bench::wrk(cache).and_then(|_| bench::wasmtime(cache)).map(drop)?),
             Self::Mdbook => no_links(published::MDBOOK.ensure(cache).map(drop)?),
+            Self::Nextest => nextest::ensure(project, cache)?,
             Self::S3 => one("s3s-fs", services::s3(cache)?),
             Self::Releases => releases::ensure(project, cache)?,
         })

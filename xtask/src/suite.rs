@@ -91,7 +91,14 @@ impl Suite {
                 Tool::Tinyproxy,
             ],
         };
-        [&BASIC_TOOLS, own].concat()
+
+        // The default suite has no test that needs the whole machine, so a first run need not wait for cargo-nextest to compile.
+        let runner: &[Tool] = if self == Self::Default {
+            &[]
+        } else {
+            &[Tool::Nextest]
+        };
+        [&BASIC_TOOLS, own, runner].concat()
     }
 
     /// The guests that are built for the suite. Its tests are refused any other guest.
@@ -103,8 +110,7 @@ impl Suite {
         }
     }
 
-    /// How many tests run at once for each processor. Many tests wait for a deadline or a restart. Compilers and browsers never wait,
-    /// and a host that compiles at a low priority would starve beside more of them.
+    /// How many tests run at once for each processor. Many tests wait for a deadline or a restart. Compilers and browsers never wait.
     pub fn tests_per_processor(self) -> usize {
         match self {
             Self::Default | Self::Slow => 4,

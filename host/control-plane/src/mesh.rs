@@ -56,7 +56,6 @@ use weft_lattice::envelope::Standing;
 use weft_lattice::membership::JOIN_WAIT;
 use weft_lattice::rpc::{Client, Locality, Targets};
 use weft_lattice::subject::HOST_NAMESPACE;
-use weft_lattice::timer::Timer;
 use weft_lattice::transport::nats::{Exposure, NatsTransport};
 use weft_providers::lattice_store::LatticeServers;
 use weft_remote::LatticeMessaging;
@@ -98,9 +97,9 @@ use crate::desired::Desired;
 
 /// How long after joining a host trusts its member list. By then, every other host has reported, and this host's
 /// previous run has been declared gone.
-const SETTLED_AFTER: Timer = Timer::from_secs(10);
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
 /// How long a silent host is suspect before its own region reports it gone.
-const LOST_AFTER: Timer = Timer::from_secs(3);
+const LOST_AFTER: Duration = Duration::from_secs(3);
 /// The number of former members whose mount ids a host remembers. A forgotten id can delay a queue by a few seconds.
 const FORMER_MOUNT_IDS_MAX: usize = 256;
 /// How often a new host checks whether others have reported.
@@ -134,7 +133,7 @@ impl Member {
     /// region suspect, because only a host in that region can report them gone.
     pub fn is_lost(&self) -> bool {
         self.suspect_since
-            .is_some_and(|since| since.elapsed() >= LOST_AFTER.get())
+            .is_some_and(|since| since.elapsed() >= LOST_AFTER)
     }
 
     /// Whether the member is neither leaving nor lost.
@@ -495,7 +494,7 @@ impl Mesh {
     fn is_new(&self) -> bool {
         let joined = self.joined.load();
         let since = joined.as_ref().map(|joined| joined.since);
-        since.is_some_and(|since| since.elapsed() < JOIN_WAIT.get())
+        since.is_some_and(|since| since.elapsed() < JOIN_WAIT)
     }
 
     /// Describes the current problem with the control store, if there is one.
@@ -533,7 +532,7 @@ impl Mesh {
     /// Describes a conflict with another live host that has this host's name. A conflict lasts only if one of the
     /// processes runs an older version, because a newer version stops itself.
     fn name_conflict(&self, joined: &Joined) -> Option<String> {
-        if joined.since.elapsed() < SETTLED_AFTER.get() {
+        if joined.since.elapsed() < SETTLED_AFTER {
             return None;
         }
         let members = self.roster.members.load();

@@ -183,7 +183,7 @@ fn check(details: &Bytes) -> Result<(), MembershipError> {
 
 impl Driver {
     async fn run(mut self, mut digests: Subscription) {
-        let mut beat = tokio::time::interval(HEARTBEAT.get());
+        let mut beat = tokio::time::interval(HEARTBEAT);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let shared = self.shared.clone();
         loop {

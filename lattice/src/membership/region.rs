@@ -66,7 +66,7 @@ impl Region {
             && host.record.standing != Standing::Gone
         {
             // The previous leader must not count as gone immediately, however long the takeover took.
-            host.last_seen = last_digest_at.max(now.saturating_sub(SUSPECT_AFTER.get()));
+            host.last_seen = last_digest_at.max(now.saturating_sub(SUSPECT_AFTER));
         }
     }
 
@@ -96,7 +96,7 @@ impl Region {
 
     /// Marks the hosts of another region as suspect while that region's digests don't arrive.
     pub(super) fn check_timeouts(&mut self, name: &str, now: Duration, effects: &mut Vec<Effect>) {
-        let silent = now.saturating_sub(self.last_digest_at) > SUSPECT_AFTER.get();
+        let silent = now.saturating_sub(self.last_digest_at) > SUSPECT_AFTER;
         if silent != self.silent {
             self.silent = silent;
             let alive = self.members(name).filter(|member| {
@@ -127,8 +127,8 @@ impl Region {
             let standing = match host.record.standing {
                 Standing::Gone => continue,
                 _ if host.record.address == *me => continue,
-                _ if silent > GONE_AFTER.get() => Standing::Gone,
-                Standing::Alive if silent > SUSPECT_AFTER.get() => Standing::Suspect,
+                _ if silent > GONE_AFTER => Standing::Gone,
+                Standing::Alive if silent > SUSPECT_AFTER => Standing::Suspect,
                 standing => standing,
             };
             if standing != host.record.standing {

@@ -27,7 +27,7 @@ impl Lattice {
 
     fn seconds(&mut self, seconds: u32) {
         for _ in 0..seconds {
-            self.now += HEARTBEAT.get();
+            self.now += HEARTBEAT;
             for at in 0..self.views.len() {
                 if !self.stopped.contains(&at) {
                     let effects = self.views[at].tick(self.now);
@@ -139,7 +139,7 @@ fn a_leader_whose_term_ends_drops_the_statuses_that_it_determined() {
     let mut view = lattice.views.remove(2);
     let mut now = lattice.now;
     for _ in 0..8 {
-        now += HEARTBEAT.get();
+        now += HEARTBEAT;
         for effect in view.tick(now) {
             if let Effect::SendHeartbeat(_, beat) = effect {
                 view.apply_heartbeat(beat, now);

@@ -12,13 +12,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::subject::Address;
-use crate::timer::Timer;
 
 /// The age at which an offset expires, before clocks drift apart by much: 100 ppm are 6 ms in this time.
-const AGE_MAX: Timer = Timer::from_secs(60);
+const AGE_MAX: Duration = Duration::from_secs(60);
 
 /// From this age on, the next reply asks the sender for an echo, so that no call has to wait for one.
-const AGE_RENEW: Timer = Timer::from_secs(20);
+const AGE_RENEW: Duration = Duration::from_secs(20);
 
 /// An echo that took at most this long renews an offset, even if the earlier echo was faster.
 const PROMPT_ECHO_MS: u64 = 50;
@@ -105,7 +104,7 @@ impl Clocks {
         };
         let age = Duration::from_millis(now.saturating_sub(sender.measured_ms));
         // A negative transit time is impossible: one of the clocks stopped or jumped.
-        if age > AGE_MAX.get() || difference.wrapping_sub(sender.base) < 0 {
+        if age > AGE_MAX || difference.wrapping_sub(sender.base) < 0 {
             return DeadlineCheck::Unknown;
         }
         // Plus one, since each of the two timestamps is truncated to a whole millisecond.
@@ -115,7 +114,7 @@ impl Clocks {
         }
         DeadlineCheck::Left {
             left: Duration::from_millis(times.remaining - late.saturating_sub(sender.error)),
-            wants_echo: age > AGE_RENEW.get(),
+            wants_echo: age > AGE_RENEW,
         }
     }
 
@@ -131,7 +130,7 @@ impl Clocks {
         match self.0.get_mut(from) {
             // Both are lower bounds, so the higher one is better. An old one does not count, since clocks drift.
             Some(sender) => {
-                let is_old = Duration::from_millis(now.saturating_sub(sender.measured_ms)) > AGE_RENEW.get();
+                let is_old = Duration::from_millis(now.saturating_sub(sender.measured_ms)) > AGE_RENEW;
                 let is_tighter = measured.base.wrapping_sub(sender.base) >= 0;
                 let has_jumped = difference.wrapping_sub(sender.base) < 0;
                 if (is_prompt || measured.error <= sender.error) && (is_tighter || has_jumped || is_old) {

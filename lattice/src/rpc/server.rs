@@ -280,7 +280,7 @@ impl Server {
         if tokio::time::timeout_at(deadline, ended()).await.is_err() {
             return false;
         }
-        tokio::time::sleep_until(deadline.min(Instant::now() + DRAIN_LINGER.get())).await;
+        tokio::time::sleep_until(deadline.min(Instant::now() + DRAIN_LINGER)).await;
         // A call may have been accepted at the very moment when draining began.
         tokio::time::timeout_at(deadline, ended()).await.is_ok()
     }

@@ -366,9 +366,9 @@ impl End {
         }
         // If both directions have ended, the other end may have left while this one still has unread data.
         let is_complete = state.ended && (state.finished || state.is_stopped);
-        if !is_complete && now.saturating_duration_since(state.last_received) > SILENCE_MAX.get() {
+        if !is_complete && now.saturating_duration_since(state.last_received) > SILENCE_MAX {
             self.fail(&mut state, "nothing was received from the other end");
-        } else if now.saturating_duration_since(state.last_sent) >= KEEP_ALIVE_INTERVAL.get() {
+        } else if now.saturating_duration_since(state.last_sent) >= KEEP_ALIVE_INTERVAL {
             self.send_control(&mut state, FrameKind::Credit);
             if state.is_abandoned && !state.ended {
                 self.send_control(&mut state, |_| FrameKind::Stop);

@@ -28,6 +28,11 @@ pub const CARGO_DENY: Published = Published {
     name: "cargo-deny",
     version: "0.19.0",
 };
+/// Runs tests.
+pub(super) const CARGO_NEXTEST: Published = Published {
+    name: "cargo-nextest",
+    version: "0.9.132",
+};
 
 impl Published {
     /// The path of the program.

@@ -11,7 +11,7 @@ use crate::project::{Project, RELEASE_LIMIT};
 use crate::sh;
 
 /// The commits that `host/cli/tests/it/support.rs` names.
-const COMMITS: [&str; 2] = ["0108790a", "56a7b851"];
+const COMMITS: [&str; 3] = ["0108790a", "56a7b851", "eb12a7ca"];
 
 pub(super) fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<Vec<Link>> {
     let link = |commit: &&str| {

@@ -10,12 +10,15 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::{Args, LIMIT};
 use crate::project::Project;
-use crate::setup::Tool;
+use crate::setup::{self, Tool};
 use crate::sh;
 use crate::suite::Suite;
 
 /// The profile of `.config/nextest.toml` for tests that take minutes.
 const LONG_PROFILE: &str = "long";
+
+/// The variable from which generated tests take their seed.
+const SEED: &str = "PROPTEST_RNG_SEED";
 
 pub(super) struct Runner<'a> {
     project: &'a Project,
@@ -27,7 +30,7 @@ pub(super) struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     pub(super) fn new(project: &'a Project, args: &'a Args) -> Self {
-        let has_nextest = has_nextest(project);
+        let has_nextest = setup::nextest::is_available(project);
         let mut cargo = project.workspace_cargo(if has_nextest {
             &["nextest", "run"]
         } else {
@@ -37,6 +40,13 @@ impl<'a> Runner<'a> {
         cargo.envs(args.env.iter().cloned());
         // No command of a test may reach a lattice that the developer has joined.
         cargo.env("XDG_STATE_HOME", project.root().join("target/tmp/state"));
+        // A host compiles at a low priority, at which the other tests would starve the compiler.
+        cargo.env("WEFT_COMPILE_AT_NORMAL_PRIORITY", "tests");
+        // The same commit gets the same verdict. The nightly workflow sets other seeds.
+        if std::env::var_os(SEED).is_none() {
+            cargo.env(SEED, "1");
+        }
+        cargo.env("PATH", setup::nextest::path(project));
 
         Self {
             project,
@@ -54,7 +64,7 @@ impl<'a> Runner<'a> {
         self.cargo.env("WEFT_TEST_TOOLS", tools.join(" "));
         self.cargo.env("WEFT_TEST_GUESTS", guests.join(" "));
 
-        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = setup::nextest::path(self.project);
         let path = std::iter::once(self.write_refusals(suite)?).chain(std::env::split_paths(&path));
         let path = std::env::join_paths(path).context("the project's path contains a colon")?;
         self.cargo.env("PATH", path);
@@ -125,11 +135,6 @@ impl<'a> Runner<'a> {
             self.cargo.env(variable, threads.to_string());
         }
     }
-}
-
-/// Cargo also finds its subcommands outside of PATH.
-fn has_nextest(project: &Project) -> bool {
-    sh::read(LIMIT, project.cargo().args(["nextest", "--version"])).is_ok()
 }
 
 /// `cargo test` runs a crate's tests in one process, which needs more than the usual 1,024 open files.

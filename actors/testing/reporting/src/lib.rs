@@ -41,7 +41,8 @@ async fn handle(mut request: Request<Body>) -> weft_sdk::Result<Response<&'stati
         "/print" => eprintln!("{text}"),
         "/crash" => Err(format!("no card {text}"))?, // the request fails here
         "/wait" => {
-            let sent = http::get(text).timeout(Duration::from_millis(200)).send().await;
+            // A host blames a server only for the time after the request was sent, which can be late on a busy machine.
+            let sent = http::get(text).timeout(Duration::from_secs(2)).send().await;
             if sent.is_err_and(|error| error.is_timeout()) {
                 return Ok(Response::new("timeout"));
             }

@@ -280,12 +280,12 @@ async fn a_link_is_changed_at_run_time_and_shown_as_drift() {
         json!(["https://api.example.com"])
     );
     assert_eq!(links["links"][0]["declared"], Value::Null);
-    assert!(shop.weft.log().contains("link: done"), "{}", shop.weft.log());
+    shop.weft.wait_for_log("link: done").await;
 }
 
 #[test]
 fn link_to_the_wrong_capability_is_refused_naming_import_and_provider() {
-    let shop = Shop::start(&[]);
+    let mut shop = Shop::start(&[]);
     let refused = |args: &[&str]| {
         let args: Vec<_> = ["link", "put"].iter().chain(args).copied().collect();
         shop.fails(3, &args)
@@ -316,7 +316,8 @@ fn link_to_the_wrong_capability_is_refused_naming_import_and_provider() {
         export.contains("imports test:call/echo") && export.contains("exports wasi:http"),
         "{export}"
     );
-    assert!(shop.weft.log().contains("link: refused"), "{}", shop.weft.log());
+    let log = shop.weft.final_log();
+    assert!(log.contains("link: refused"), "{log}");
 }
 
 #[tokio::test]
@@ -393,11 +394,8 @@ async fn an_app_is_deployed_listed_changed_and_deleted_while_the_host_runs() {
         shop.fails(3, &["delete", "app", "shop"]),
         "weft: no app `shop` is deployed"
     );
-    let log = shop.weft.log();
-    assert!(
-        log.contains("a component was pushed") && log.contains("deletion of an app: done"),
-        "{log}"
-    );
+    shop.weft.wait_for_log("a component was pushed").await;
+    shop.weft.wait_for_log("deletion of an app: done").await;
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ mod start_up;
 mod telemetry;
 mod test;
 mod tutorial;
+mod welcome;
 mod workers;
 
 use std::fs;

@@ -4,11 +4,13 @@
 
 pub(crate) mod data;
 mod formats;
+mod joined;
 mod lattices;
 pub(crate) mod older_hosts;
 mod operations;
 mod programs;
 mod schema;
+mod triggers;
 
 use std::path::{Path, PathBuf};
 

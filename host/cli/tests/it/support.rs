@@ -25,14 +25,16 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
-use weft_lattice::timer::SPEED_VARIABLE;
 pub(crate) use weft_servers::guest;
 use weft_servers::{HostLog, Signal, eventually, when};
 
 /// How long a test waits for anything before it fails.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A host compiles at a low priority before it is ready, which takes minutes for an interpreter on a busy machine.
+/// How often a command asks a host that does not answer. Each attempt waits for a second.
+const ATTEMPTS_MAX: usize = 15;
+
+/// A host compiles before it is ready, which takes minutes for an interpreter on a busy machine.
 const START_MAX: Duration = Duration::from_mins(15);
 
 /// The guests that `cargo xtask actors` builds. A guest that no test runs is an unused constant, which does not
@@ -124,17 +126,12 @@ impl AppFile {
     }
 }
 
-/// The environment that gives a host the timers of a release build. All hosts of a lattice need the same timers.
-pub(crate) const REAL_TIMERS: &[(&str, &str)] = &[(SPEED_VARIABLE, "1")];
-
-/// `weft` with a cache of compiled code that the tests share and that is separate from the user's. The timers of its
-/// lattice run twice as fast as in a release build.
+/// `weft` with a cache of compiled code that the tests share and that is separate from the user's.
 pub(crate) fn command() -> Command {
     // Another build shows whether a test finds the faults of a released version.
     let program = std::env::var_os("WEFT_TEST_PROGRAM");
     let mut command = Command::new(program.unwrap_or_else(|| env!("CARGO_BIN_EXE_weft").into()));
     command.env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"));
-    command.env(SPEED_VARIABLE, "2");
     // No test may reach a lattice that the developer has joined.
     command.env("XDG_STATE_HOME", concat!(env!("CARGO_TARGET_TMPDIR"), "/state"));
     command
@@ -143,8 +140,9 @@ pub(crate) fn command() -> Command {
 /// The commits of the releases whose programs tests run. `cargo xtask setup releases` builds them.
 pub(crate) const RELEASE_0_3: &str = "0108790a";
 pub(crate) const RELEASE_0_4: &str = "56a7b851";
+pub(crate) const RELEASE_0_5: &str = "eb12a7ca";
 
-/// The `weft` of a released commit, with the settings of [`command`]. Its timers always run at their real speed.
+/// The `weft` of a released commit, with the settings of [`command`].
 pub(crate) fn released_command(commit: &str) -> Command {
     let mut released = Command::new(weft_servers::program("releases", &format!("weft-{commit}")));
     released.envs(
@@ -152,13 +150,41 @@ pub(crate) fn released_command(commit: &str) -> Command {
             .get_envs()
             .filter_map(|(name, value)| Some((name, value?))),
     );
-    released.envs(REAL_TIMERS.iter().copied());
     released
 }
 
 /// Runs `weft` with these arguments until it exits.
 pub(crate) fn weft(args: &[&str]) -> Output {
     command().args(args).stdin(Stdio::null()).output().unwrap()
+}
+
+/// Runs a command. A command that only reads is repeated while its output says that a host has answered too late, because hosts
+/// wait only a second for each other. After [`ATTEMPTS_MAX`] attempts, that host counts as silent, and the output is returned.
+fn answer_of_all_hosts(command: &mut Command) -> Output {
+    let verb = command.get_args().next().and_then(|verb| verb.to_str());
+    let only_reads = matches!(verb, Some("get" | "logs" | "top" | "trace"));
+
+    for _ in 1..ATTEMPTS_MAX {
+        let output = command.output().unwrap();
+        if !only_reads || !lacks_a_host(&output) {
+            return output;
+        }
+    }
+    command.output().unwrap()
+}
+
+fn lacks_a_host(output: &Output) -> bool {
+    let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let is_listed = answer["unanswered"]
+        .as_array()
+        .is_some_and(|hosts| !hosts.is_empty());
+    is_listed || String::from_utf8_lossy(&output.stderr).contains("does not answer, so its")
+}
+
+fn stdout_of_success(args: &[&str], output: Output) -> String {
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "`weft {}`: {error}", args.join(" "));
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// A running host, killed when dropped.
@@ -238,7 +264,8 @@ impl Weft {
         }
     }
 
-    /// The host's log so far.
+    /// The host's log so far. A line can arrive after the response that it belongs to, so assertions use [`Weft::wait_for_log`] or
+    /// [`Weft::final_log`].
     pub(crate) fn log(&self) -> String {
         self.host.log()
     }
@@ -272,22 +299,26 @@ impl Weft {
             .ok()
     }
 
-    /// Runs `weft` as a client of this host and returns its stdout.
+    /// Runs `weft` as a client of this host, as [`answer_of_all_hosts`] does, and returns its stdout.
     pub(crate) async fn cli(&self, args: &[&str]) -> String {
-        let output = self.try_cli(args).await;
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "`weft {}`: {error}", args.join(" "));
-        String::from_utf8(output.stdout).unwrap()
+        let mut command = self.client(args);
+        let run = tokio::task::spawn_blocking(move || answer_of_all_hosts(&mut command));
+        stdout_of_success(args, run.await.unwrap())
     }
 
-    /// Like [`Weft::cli`], but returns the output whether or not the command succeeds. Other tasks of the test go on
-    /// meanwhile.
+    /// Like [`Weft::cli`], but runs the command once, and returns the output whether or not the command succeeds. Other tasks of the
+    /// test go on meanwhile.
     pub(crate) async fn try_cli(&self, args: &[&str]) -> Output {
+        let mut command = self.client(args);
+        let run = tokio::task::spawn_blocking(move || command.output());
+        run.await.unwrap().unwrap()
+    }
+
+    fn client(&self, args: &[&str]) -> Command {
         let mut command = command();
         command.args(args).arg("--data").arg(self.data.path());
         command.stdin(Stdio::null());
-        let run = tokio::task::spawn_blocking(move || command.output());
-        run.await.unwrap().unwrap()
+        command
     }
 
     /// Runs a command that must fail with the exit code `code`, and returns its stderr.
@@ -326,29 +357,34 @@ impl Weft {
 
     /// Kills the host with SIGKILL and returns its data folder.
     pub(crate) fn kill(mut self) -> Arc<TempDir> {
-        self.signal("-KILL");
+        self.signal(Signal::KILL);
         self.wait();
         self.data.clone()
     }
 
     /// Stops the host gracefully and returns its data folder.
     pub(crate) fn stop(mut self) -> Arc<TempDir> {
-        self.signal("-TERM");
+        self.signal(Signal::TERM);
         assert_eq!(self.wait().code(), Some(0));
         self.data.clone()
     }
 
-    /// Sends a signal such as `-TERM`. After `-STOP`, all threads of the host have stopped.
-    pub(crate) fn signal(&self, signal: &str) {
-        let process = &self.host.process;
-        match signal {
-            "-STOP" => process.freeze(),
-            "-CONT" => process.signal(Signal::CONT),
-            "-INT" => process.signal(Signal::INT),
-            "-KILL" => process.signal(Signal::KILL),
-            "-TERM" => process.signal(Signal::TERM),
-            other => panic!("the signal {other} is not known"),
+    /// Stops the host gracefully, and returns its whole log. Only this log can show that a line is absent, or how often a line occurs.
+    pub(crate) fn final_log(&mut self) -> String {
+        if !self.has_exited() {
+            self.signal(Signal::TERM);
         }
+        assert_eq!(self.wait().code(), Some(0));
+        self.log()
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        self.host.process.signal(signal);
+    }
+
+    /// Sends SIGSTOP, and waits until all threads of the host have stopped. SIGCONT resumes the host.
+    pub(crate) fn freeze(&self) {
+        self.host.process.freeze();
     }
 
     pub(crate) fn has_exited(&mut self) -> bool {

@@ -19,7 +19,6 @@ use tokio::time::{sleep, timeout};
 use weft_control::Store;
 use weft_lattice::control::{ControlStore as _, Index, Position};
 use weft_lattice::envelope::{Records, RecordsReply, RecordsRequest};
-use weft_lattice::timer::Timer;
 use weft_os::files::write_whole;
 use weft_providers::confirmation::Confirmation;
 
@@ -32,7 +31,7 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(3);
 /// How often a confirmed host looks at its two files.
 const FILES_INTERVAL: Duration = Duration::from_millis(500);
 /// How long it takes until every running host has reported to a controller that has joined or resumed.
-const HOSTS_REPORT_WITHIN: Timer = Timer::from_millis(1_200);
+const HOSTS_REPORT_WITHIN: Duration = Duration::from_millis(1_200);
 /// The content of the file `peers` while the lattice has never had another host, and afterwards.
 const NO_PEERS: &str = "none\n";
 const SOME_PEERS: &str = "some\n";
@@ -106,7 +105,7 @@ impl Confirmer {
                 Ok(mesh.records().position())
             } else {
                 let is_alone = peers.as_deref() == Some(NO_PEERS);
-                let has_heard_hosts = stretch == 1 || waiting.1.elapsed() >= HOSTS_REPORT_WITHIN.get();
+                let has_heard_hosts = stretch == 1 || waiting.1.elapsed() >= HOSTS_REPORT_WITHIN;
                 let found = timeout(ATTEMPT_MAX, current_records(&mesh, is_alone, has_heard_hosts)).await;
                 found.unwrap_or_else(|_| Err("no leader has answered".to_owned()))
             };
@@ -235,7 +234,7 @@ fn knows_all_hosts(mesh: &Mesh) -> bool {
     let joined = mesh.joined.load();
     let has_waited = joined
         .as_ref()
-        .is_some_and(|joined| joined.since.elapsed() >= HOSTS_REPORT_WITHIN.get());
+        .is_some_and(|joined| joined.since.elapsed() >= HOSTS_REPORT_WITHIN);
     !mesh.is_isolated() && (mesh.was_first() || has_waited && mesh.knows_others())
 }
 

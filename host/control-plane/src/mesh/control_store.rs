@@ -212,7 +212,7 @@ impl Records<'_> {
             && !self.mesh.roster.was_first.load(Relaxed)
             && let Some(joined) = self.mesh.joined.load_full()
         {
-            let known_at = joined.since + JOIN_WAIT.get();
+            let known_at = joined.since + JOIN_WAIT;
             while Instant::now() < known_at && self.empty_store_fault().is_none() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }

@@ -459,7 +459,7 @@ impl<'a> Controllers<'a> {
         let known_after = if self.mesh.was_first() {
             FIRST_WAIT
         } else {
-            JOIN_WAIT.get()
+            JOIN_WAIT
         };
         // If other hosts have records, they come from a lost store, and an operator must decide how to continue.
         let is_known = joined.since + known_after <= Instant::now();

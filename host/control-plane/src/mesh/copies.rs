@@ -14,13 +14,12 @@ use weft_engine::digest::Digest;
 use weft_lattice::artifact::ArtifactDigest;
 use weft_lattice::membership::Member;
 use weft_lattice::subject::Address;
-use weft_lattice::timer::Timer;
 
 use super::Mesh;
 use crate::progress::Progress;
 
 /// Delay before copies are checked: several hosts often start or stop together.
-const SETTLE_TIME: Timer = Timer::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// Delay before failed copies are retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -34,7 +33,7 @@ pub(super) async fn maintain_second_copies(
     let mut copies = BTreeMap::<ArtifactDigest, Address>::new();
     let work = async {
         loop {
-            sleep(SETTLE_TIME.get()).await;
+            sleep(SETTLE_TIME).await;
             let mut wanted = deployed(&progress.borrow_and_update());
             if !mesh.controllers().leads() {
                 wanted.clear();

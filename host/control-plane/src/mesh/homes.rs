@@ -309,7 +309,7 @@ impl Mesh {
     /// The names of the running hosts, or `None` while this host is disconnected or has just joined.
     pub(super) fn names_of_members(&self) -> Option<BTreeSet<String>> {
         let joined = self.joined.load_full()?;
-        let knows = joined.is_connected() && joined.since.elapsed() >= super::SETTLED_AFTER.get();
+        let knows = joined.is_connected() && joined.since.elapsed() >= super::SETTLED_AFTER;
         knows.then(|| {
             let members = self.members();
             let there = members.iter().filter(|member| member.is_available());

@@ -28,7 +28,6 @@ use weft_lattice::rpc::{Call, Client, MonotonicClock, Server};
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::HOST_NAMESPACE;
 use weft_lattice::subject::{Address, SubjectError};
-use weft_lattice::timer::Timer;
 use weft_lattice::transport::nats::{Exposure, NatsError, NatsTransport, Role};
 use weft_lattice::transport::{Served as Serving, Transport, TransportError};
 use weft_runtime::artifact::Components;
@@ -54,7 +53,7 @@ const CLIENTS_END: Duration = Duration::from_secs(1);
 /// How long the server may take to confirm subscriptions. The reconciler waits for it.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often this host checks whether its details have changed.
-const DETAILS_EACH: Timer = Timer::from_secs(1);
+const DETAILS_EACH: Duration = Duration::from_secs(1);
 
 /// The connections and services of this host while it is in the lattice.
 pub(super) struct Joined {
@@ -434,7 +433,7 @@ impl Participant {
         let mut details = Details::default();
         let mut stopping = self.mesh.is_stopping.subscribe();
         let mut progress = links.progress.clone();
-        let mut again = tokio::time::interval(DETAILS_EACH.get());
+        let mut again = tokio::time::interval(DETAILS_EACH);
         self.refresh();
         loop {
             let desired = progress.borrow().desired.clone();

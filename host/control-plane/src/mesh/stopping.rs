@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep};
 use weft_compose::placement::planner::{self, HostState};
 use weft_compose::release::Feature;
 use weft_compose::{ActorName, HostName};
-use weft_lattice::timer::Timer;
 use weft_runtime::snapshot::Snapshot;
 
 use super::planning::{actors_to_plan, hosts_to_plan};
@@ -20,7 +19,7 @@ use crate::desired::Desired;
 use crate::progress::Progress;
 
 /// How long it takes until this host knows that another host stops too: a heartbeat and a digest.
-const NOTICE_MAX: Timer = Timer::from_millis(2_500);
+const NOTICE_MAX: Duration = Duration::from_millis(2_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The other hosts of each actor that ran here when the host began to wait.
@@ -51,7 +50,7 @@ impl Mesh {
         let mut companions: Companions = companions.collect();
         loop {
             companions.retain(|actor, _| state.load().find(actor).is_some());
-            let is_informed = began.elapsed() > NOTICE_MAX.get();
+            let is_informed = began.elapsed() > NOTICE_MAX;
             // A host that has just joined cannot tell yet whether another host can take its actors.
             let may_be_replaced = self.is_new() && !self.was_first()
                 || self.can_replan()

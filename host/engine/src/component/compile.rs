@@ -568,7 +568,7 @@ mod tests {
         #[cfg(target_os = "linux")]
         #[tokio::test]
         async fn compile_process_without_processor_time_is_started_again_at_normal_priority() {
-            compiled_by(&format!("[ -n \"${NORMAL_PRIORITY}\" ] || exec sleep 1000"))
+            compiled_by(&format!("[ \"${NORMAL_PRIORITY}\" = 1 ] || exec sleep 1000"))
                 .await
                 .unwrap();
         }

@@ -141,7 +141,7 @@ async fn check_isolated_host(sim: &Sim, hosts: &[Host], rng: &mut rand::rngs::St
     } else {
         sim.cut(&hosts[at].transport);
     }
-    sleep(GONE_AFTER.get() * 3).await;
+    sleep(GONE_AFTER * 3).await;
     // Hosts of other regions may become suspect, because their digests don't arrive.
     let own = |members: Vec<crate::membership::Member>| -> Vec<_> {
         members

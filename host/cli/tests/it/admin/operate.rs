@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use weft_observability::test_collector::TestCollector;
-use weft_servers::eventually;
+use weft_servers::{Signal, eventually};
 
 use crate::support::guests::{ECHO, FAULT, HELLO, KV, REPLY};
 use crate::support::{
@@ -42,7 +42,7 @@ async fn sigterm_finishes_running_requests_and_exits_0() {
     let running = get(weft.http, "/sleep?ms=1000");
     let stop = async {
         weft.wait_until_live(1).await;
-        weft.signal("-TERM");
+        weft.signal(Signal::TERM);
         eventually("it is not ready", async || weft.log().contains("draining")).await;
         let ready = loop {
             let ready = get(weft.monitor, "/ready").await;
@@ -74,7 +74,7 @@ async fn requests_that_outlast_the_drain_timeout_are_ended() {
     let running = is_cut(&weft, "/sleep?ms=20000");
     let stop = async {
         weft.wait_until_live(1).await;
-        weft.signal("-INT");
+        weft.signal(Signal::INT);
     };
     let (cut, ()) = tokio::join!(running, stop);
     assert!(cut);
@@ -87,10 +87,10 @@ async fn a_second_signal_quits_at_once() {
     let running = is_cut(&weft, "/sleep?ms=20000");
     let stop = async {
         weft.wait_until_live(1).await;
-        weft.signal("-TERM");
+        weft.signal(Signal::TERM);
         weft.wait_for_log("draining").await;
         tokio::time::sleep(ONE_SIGNAL).await;
-        weft.signal("-TERM");
+        weft.signal(Signal::TERM);
     };
     let (cut, ()) = tokio::join!(running, stop);
     assert!(cut);
@@ -104,8 +104,8 @@ async fn two_signals_in_quick_succession_count_as_one() {
     let stop = async {
         weft.wait_until_live(1).await;
         // This happens where a package manager and a terminal both forward one Ctrl-C.
-        weft.signal("-INT");
-        weft.signal("-INT");
+        weft.signal(Signal::INT);
+        weft.signal(Signal::INT);
     };
     let (answer, ()) = tokio::join!(running, stop);
     assert_eq!(answer.status, 200);
@@ -385,7 +385,7 @@ fn doctor_and_completions_print_their_output() {
 async fn host_keeps_serving_during_the_shutdown_delay_but_is_not_ready() {
     let mut weft = Weft::start(&[HELLO], &["--shutdown-delay", "6s"]);
     assert_eq!(get(weft.monitor, "/ready").await.status, 200);
-    weft.signal("-TERM");
+    weft.signal(Signal::TERM);
     while get(weft.monitor, "/ready").await.status == 200 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -416,9 +416,9 @@ mod slow {
     #[tokio::test]
     async fn commands_time_out_if_the_host_is_suspended() {
         let weft = Weft::start(&[HELLO], &[]);
-        weft.signal("-STOP");
+        weft.freeze();
         let output = weft.try_cli(&["get", "apps"]).await;
-        weft.signal("-CONT");
+        weft.signal(Signal::CONT);
         let error = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(5), "{error}");
         assert!(error.contains("is its process stopped"), "{error}");

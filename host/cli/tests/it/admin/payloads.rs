@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use serde_json::{Value, json};
-use weft_servers::Nats;
+use weft_servers::{Nats, eventually};
 
 use crate::support::lattice::{Lattice, calls, post};
 use crate::support::{WAIT_MAX, assert_has, command, full, request, send, weft};
@@ -180,14 +180,10 @@ mod slow {
         // The handler's error text is a payload.
         let returned = dead["reason"].as_str().unwrap();
         assert_has(&trace, "the handler returned an error");
-        assert_has(
-            &lattice
-                .hosts
-                .iter()
-                .map(crate::support::Weft::log)
-                .collect::<String>(),
-            returned,
-        );
+        eventually("a host has logged the error", async || {
+            lattice.hosts.iter().any(|host| host.log().contains(returned))
+        })
+        .await;
         for view in [
             &["get", "messages", "--dead"][..],
             &["logs"],

@@ -22,7 +22,7 @@ use self::observer::Observer;
 use self::plan::{BODY_MAX, Plan};
 use crate::support::guests::{CALLEE, CALLER, SCRIPTED};
 use crate::support::lattice::{Lattice, component};
-use crate::support::{AppFile, REAL_TIMERS, Weft, command, released_command};
+use crate::support::{AppFile, Weft, command, released_command};
 
 /// The headers of a response that may differ.
 const ACCEPTED_HEADERS: [&str; 3] = ["content-length", "date", "transfer-encoding"];
@@ -141,16 +141,17 @@ async fn released_host_of_0_4_on_either_side_breaks_no_exchange() {
     compare_with_release(crate::support::RELEASE_0_4).await;
 }
 
+#[tokio::test]
+#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
+async fn released_host_of_0_5_on_either_side_breaks_no_exchange() {
+    compare_with_release(crate::support::RELEASE_0_5).await;
+}
+
 async fn compare_with_release(release: &str) {
-    let new = || {
-        let mut program = command();
-        program.envs(REAL_TIMERS.iter().copied());
-        program
-    };
     let before = Pair::of([released_command(release), released_command(release)]).await;
     let mixed = [
-        ("caller", Pair::of([released_command(release), new()]).await),
-        ("callee", Pair::of([new(), released_command(release)]).await),
+        ("caller", Pair::of([released_command(release), command()]).await),
+        ("callee", Pair::of([command(), released_command(release)]).await),
     ];
     assert_none(0..1_000, 48, 100, async |plan| {
         let expected = before.on_one_host(plan).await;

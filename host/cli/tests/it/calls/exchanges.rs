@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
+use weft_servers::Signal;
 
 use crate::support::guests::SCRIPTED;
 use crate::support::{AppFile, Weft, assert_has, guest};
@@ -53,7 +54,7 @@ async fn body_that_has_arrived_can_be_read_after_its_connection_has_closed() {
     client.read_u8().await.unwrap();
     client.write_u8(1).await.unwrap();
     sleep(Duration::from_millis(100)).await;
-    weft.signal("-TERM");
+    weft.signal(Signal::TERM);
     let mut report = [0; 1_024];
     let len = observer
         .accept()

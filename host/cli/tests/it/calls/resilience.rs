@@ -1,7 +1,7 @@
 //! Failures of actors on other hosts: the shop without its recommender, HTTP between actors, and injected faults.
 
 use serde_json::{Value, json};
-use weft_servers::{eventually, when};
+use weft_servers::{Signal, eventually, when};
 
 use super::http_links;
 use super::link_options::{Work, text};
@@ -85,7 +85,7 @@ mod slow {
             sell_until(&lattice.hosts[0], product, "timeout").await;
             lattice.hosts[2].wait_until_idle().await;
         }
-        lattice.hosts[2].signal("-STOP");
+        lattice.hosts[2].freeze();
         sell_until(&lattice.hosts[0], "towel", "timeout").await;
     }
 
@@ -111,7 +111,7 @@ mod slow {
         };
         let sold = async {
             sell_until(&lattice.hosts[0], "towel", "overloaded").await;
-            lattice.hosts[2].signal("-KILL");
+            lattice.hosts[2].signal(Signal::KILL);
         };
         tokio::join!(occupy, sold);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http_body_util::BodyExt as _;
 use serde_json::json;
-use weft_servers::{Nats, eventually};
+use weft_servers::{Nats, Signal, eventually};
 
 use crate::support::guests::{ECHO, SCRIPTED};
 use crate::support::lattice::{Lattice, calls, component};
@@ -61,22 +61,6 @@ mod slow {
     async fn requests_with_any_body_pass_a_nearer_host_that_is_full() {
         let lattice = lattice(&["default", "other"]).await;
         let (front, near, other) = (&lattice.hosts[0], &lattice.hosts[1], &lattice.hosts[2]);
-        // A host gets no calls until its caller has heard that it serves.
-        for name in ["h2", "h3"] {
-            let probe = format!(
-                "{{ apiVersion: weft/v1, name: {name}, actors: {{ {name}: {{ component: {} }} }}, routes: [{{ actor: {name}, path: /{name} }}] }}",
-                component(SCRIPTED)
-            );
-            lattice.deploy(&AppFile::new(&probe)).await;
-            lattice.place(name, name).await;
-            for host in [front, near] {
-                let path = format!("/{name}?steps=answer");
-                eventually(&format!("{name} gets calls"), async || {
-                    host.get(&path).await.status == 200
-                })
-                .await;
-            }
-        }
         for queue in ["queue: 0", "queueWait: 100ms", "queueWait: 10s, timeout: 3s"] {
             lattice
                 .deploy(&app(
@@ -152,7 +136,7 @@ mod slow {
         }
         // No host can take the actor now, so the last one does not wait for any.
         let mut last = lattice.hosts.remove(1);
-        last.signal("-TERM");
+        last.signal(Signal::TERM);
         assert!(last.wait().success());
         assert!(!last.log().contains("have not taken"), "{}", last.log());
     }
@@ -204,7 +188,7 @@ mod slow {
             stopping.api("/v1/actors")["actors"][0]["placed_on"] == json!(["h2"])
         })
         .await;
-        stopping.signal("-TERM");
+        stopping.signal(Signal::TERM);
         stopping.wait();
         assert_has(&stopping.log(), "other hosts have not taken this host's actors");
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use weft_servers::{Nats, eventually};
+use weft_servers::{Nats, Signal, eventually};
 
 use crate::support::guests::{CALLEE, CALLER};
 use crate::support::lattice::{Lattice, calls_with, component};
@@ -31,7 +31,7 @@ routes: [{{ actor: caller }}]
 async fn sparse_slow_calls_all_succeed_on_the_real_timers() {
     let pauses_s = [0, 7, 25, 65];
     // Each client has its own host, because all calls from one host share the estimate of its clock.
-    let lattice = Lattice::with_real_timers(pauses_s.len() + 1, "").await;
+    let lattice = Lattice::of(pauses_s.len() + 1).await;
     lattice.deploy(&calls_with("timeout: 3s")).await;
     lattice.place("callee", "h1").await;
     let end = Instant::now() + Duration::from_mins(15);
@@ -66,15 +66,15 @@ mod slow {
         let front = &lattice.hosts[0];
         assert_eq!(front.get("/wait?ms=5500").await.status, 200);
 
-        lattice.hosts[1].signal("-STOP");
+        lattice.hosts[1].freeze();
         let replies = futures::future::join_all((0..6).map(|_| front.get("/wait?ms=100"))).await;
-        lattice.hosts[1].signal("-CONT");
+        lattice.hosts[1].signal(Signal::CONT);
         crate::support::assert_all_ok(&replies);
     }
 
     #[tokio::test]
     async fn idempotent_calls_outlast_a_pause_of_nats() {
-        let lattice = Lattice::with_real_timers(3, "").await;
+        let lattice = Lattice::of(3).await;
         lattice
             .deploy(&app(
                 "",
@@ -130,7 +130,7 @@ mod slow {
         lattice.place("caller", "h2").await;
         let dies = async {
             eventually("the call runs", async || lattice.hosts[1].live_instances() > 0).await;
-            lattice.hosts[1].signal("-KILL");
+            lattice.hosts[1].signal(Signal::KILL);
         };
         let (reply, ()) = tokio::join!(lattice.hosts[0].get("/wait?ms=29000"), dies);
         assert_eq!(reply.problem(), (503, "unavailable".to_owned()));

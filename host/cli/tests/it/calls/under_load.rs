@@ -13,7 +13,7 @@ use weft_lattice::rpc::{Answer, Call, Candidate, Client, Locality, MonotonicCloc
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::Transport;
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
-use weft_servers::Proxy;
+use weft_servers::{Proxy, Signal};
 
 use crate::support::lattice::{Lattice, calls, calls_with, hosts_of};
 use crate::support::{Weft, get};
@@ -82,7 +82,7 @@ impl Caller {
 
 /// A lattice of three hosts; `h2` and `h3` run the callee.
 async fn with_two_callees() -> Lattice {
-    let lattice = Lattice::with_real_timers(3, "").await;
+    let lattice = Lattice::of(3).await;
     lattice.deploy(&calls()).await;
     lattice.place("caller", "h1").await;
     lattice.place("callee", "h2").await;
@@ -174,7 +174,7 @@ mod slow {
         }
         let still = &lattice.hosts[1];
         let before = runs(still).await;
-        still.signal("-STOP");
+        still.freeze();
         let stopped = Instant::now();
         // Start times of the calls that failed. One call starts every 20 ms, whether or not earlier ones have ended.
         let begun = futures::stream::unfold((), async |()| {
@@ -203,7 +203,7 @@ mod slow {
             *last < Duration::from_millis(2_500),
             "a call went there {last:?} after it stopped"
         );
-        still.signal("-CONT");
+        still.signal(Signal::CONT);
         sleep(Duration::from_secs(2)).await;
         assert_eq!(runs(still).await, before, "{}", still.log());
         lattice.wait_for_members(3).await;

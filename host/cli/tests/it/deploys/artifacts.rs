@@ -107,25 +107,21 @@ fn sorted(description: Value) -> Value {
 async fn hosts_of_one_user_compile_a_component_once() {
     let cache = tempfile::tempdir().unwrap();
     let env = [("WEFT_CACHE_DIR", cache.path().to_str().unwrap())];
-    let compiled = |host: &Weft| host.log().matches("compiled a component").count();
     let start = || Weft::start_with(&[HELLO], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
     // Both hosts start with an empty cache, and one waits for the other to compile.
     let (first, second) = std::thread::scope(|scope| {
         let other = scope.spawn(start);
         (start(), other.join().unwrap())
     });
-    assert_eq!(
-        compiled(&first) + compiled(&second),
-        1,
-        "{}\n{}",
-        first.log(),
-        second.log()
-    );
-    let third = start();
-    assert_eq!(compiled(&third), 0, "{}", third.log());
-    for host in [first, second, third] {
+    let mut hosts = [first, second, start()];
+    for host in &hosts {
         assert_eq!(host.get("/plain").await.status, 200);
     }
+
+    let [first, second, third] = hosts
+        .each_mut()
+        .map(|host| host.final_log().matches("compiled a component").count());
+    assert_eq!((first + second, third), (1, 0));
 }
 
 #[tokio::test]

@@ -123,9 +123,8 @@ async fn component_is_served_below_its_name_if_another_app_has_the_root_route() 
     let weft = Weft::app(&kv_app("redb"), &[]);
     let weft = Weft::up(&[guest(HELLO)], &[], &[], weft.stop());
     assert_eq!(weft.get("/hello").await.status, 200);
-    let log = weft.log();
     for remedy in ["weft delete app default/store", "--data"] {
-        assert!(log.contains(remedy), "{log}");
+        weft.wait_for_log(remedy).await;
     }
 }
 

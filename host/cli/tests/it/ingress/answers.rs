@@ -139,7 +139,7 @@ async fn response_that_differs_from_its_content_length_is_cut_and_both_are_logge
         "a content-length of 5 and wrote 10 bytes",
         "a content-length of 10 and wrote 5 bytes",
     ] {
-        assert!(weft.log().contains(told), "{}", weft.log());
+        weft.wait_for_log(told).await;
     }
 }
 
@@ -363,7 +363,7 @@ mod slow {
     #[tokio::test]
     async fn request_body_may_pause_up_to_the_pause_limit() {
         for (pause, served) in [("30s", true), ("1s", false)] {
-            let weft = Weft::start(&[ECHO], &["--body-pause", pause]);
+            let mut weft = Weft::start(&[ECHO], &["--body-pause", pause]);
             let mut stream = TcpStream::connect(weft.http).await.unwrap();
             let head = b"POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 10\r\n\r\nfirst";
             stream.write_all(head).await.unwrap();
@@ -374,7 +374,12 @@ mod slow {
             let _ = stream.read_to_end(&mut answer).await;
             let answer = String::from_utf8_lossy(&answer);
             assert_eq!(answer.contains("later"), served, "{answer}");
-            assert_eq!(weft.log().contains("--body-pause"), !served, "{}", weft.log());
+            assert_eq!(
+                weft.final_log().contains("--body-pause"),
+                !served,
+                "{}",
+                weft.log()
+            );
         }
     }
 
@@ -387,7 +392,7 @@ mod slow {
         }
         let late = weft.get("/body-first?kib=8192").await;
         assert_eq!(late.problem(), (504, "deadline".to_owned()));
-        assert!(weft.log().contains("response-outparam.set"), "{}", weft.log());
+        weft.wait_for_log("response-outparam.set").await;
     }
 
     #[tokio::test]

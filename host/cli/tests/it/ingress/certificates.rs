@@ -24,6 +24,14 @@ mod services {
     /// Several rounds of the leader, in which an unwanted order would begin.
     const SOME_ROUNDS: Duration = Duration::from_secs(3);
 
+    /// How long the leader will not order a certificate for `name`, whose last order has failed.
+    async fn pause_before_next_order(host: &Weft, name: &str) -> Duration {
+        let next_order = wait_for_state(host, name, "failing").await["next_order"]
+            .as_u64()
+            .unwrap();
+        Duration::from_secs(next_order).saturating_sub(std::time::UNIX_EPOCH.elapsed().unwrap())
+    }
+
     async fn deploy(host: &Weft, namespace: &str, names: &[impl AsRef<str>]) -> String {
         let routes = String::from_iter(
             names
@@ -372,8 +380,8 @@ mod services {
         deploy(&host, "default", &[SHOP]).await;
         enable(&host, &authority, &[]).await;
 
-        // This is longer than the first back-off.
-        sleep(Duration::from_secs(18)).await;
+        assert!(pause_before_next_order(&host, SHOP).await > Duration::from_mins(110));
+        sleep(SOME_ROUNDS).await;
         assert_eq!(authority.requests(NEW_ORDER), 2);
     }
 
@@ -395,8 +403,16 @@ mod services {
         deploy(&host, "press", &["press.example.com"]).await;
         host.cli_until(&["get", "conditions"], "open port 80").await;
 
-        // This is longer than the first back-off.
-        sleep(Duration::from_secs(18)).await;
+        // When its back-off has ended, a name gets a probe instead of an order.
+        let connections = authority.script.lock().connections;
+        eventually("port 80 is probed", async || {
+            authority.script.lock().connections > connections
+        })
+        .await;
+        sleep(SOME_ROUNDS).await;
+        for name in [SHOP, "press.example.com"] {
+            assert!(pause_before_next_order(&host, name).await > Duration::from_mins(50));
+        }
         assert_eq!(authority.requests(NEW_ORDER), 2);
         authority.script.lock().challenged = Some(host.http);
         wait_for_https(&host, SHOP, &authority).await;

@@ -107,11 +107,7 @@ async fn component_that_fails_to_load_is_unavailable_until_it_is_repaired() {
         (503, "unavailable".to_owned())
     );
     weft.wait_for_log("failed to load a component").await;
-    assert!(
-        weft.log().contains("failed to read the component"),
-        "{}",
-        weft.log()
-    );
+    weft.wait_for_log("failed to read the component").await;
     let conditions = weft.cli(&["get", "conditions"]).await;
     assert!(
         conditions.contains("failed to read the component"),

@@ -29,7 +29,7 @@ async fn trap_details_are_logged_but_not_sent_to_the_caller() {
     );
     let invocation = reply.json()["invocation"].as_str().unwrap().to_owned();
     weft.wait_for_log(&invocation).await;
-    assert!(weft.log().contains("deep_in_the_guest"), "{}", weft.log());
+    weft.wait_for_log("deep_in_the_guest").await;
     assert_eq!(weft.get("/ok").await.status, 200);
 }
 
@@ -232,9 +232,9 @@ mod slow {
 
     #[tokio::test]
     async fn excess_log_lines_are_dropped_and_counted_in_the_log() {
-        let weft = Weft::start(&[FAULT], &[]);
+        let mut weft = Weft::start(&[FAULT], &[]);
         assert_eq!(weft.get("/log?n=100000&len=100").await.status, 200);
         weft.wait_for_log("log cut").await;
-        assert!(weft.log().len() < 2 << 20, "{} bytes", weft.log().len());
+        assert!(weft.final_log().len() < 2 << 20, "{} bytes", weft.log().len());
     }
 }

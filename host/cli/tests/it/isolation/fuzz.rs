@@ -33,6 +33,10 @@ struct FuzzedHost {
     _app: AppFile,
 }
 
+fn assert_no_panic(log: &str) {
+    assert_eq!(log.lines().find(|line| line.contains("panicked")), None);
+}
+
 impl FuzzedHost {
     fn start(args: &[&str]) -> Self {
         let app = AppFile::new(&format!(
@@ -89,13 +93,11 @@ impl FuzzedHost {
             "{status}"
         );
         assert_eq!(self.weft.get("/headers").await.status, 200);
-        let log = self.weft.log();
-        let panic = log.lines().find(|line| line.contains("panicked"));
-        assert_eq!(panic, None);
+        assert_no_panic(&self.weft.log());
     }
 
     /// Runs batches of conversations, one for each generated input.
-    fn batches<T: Debug>(&self, inputs: impl Strategy<Value = T>, talk: impl AsyncFn(&Self, &T)) {
+    fn batches<T: Debug>(mut self, inputs: impl Strategy<Value = T>, talk: impl AsyncFn(&Self, &T)) {
         let cases = std::env::var_os("PROPTEST_CASES").map_or(BATCHES, |_| ProptestConfig::default().cases);
         let config = ProptestConfig {
             failure_persistence: None,
@@ -104,12 +106,15 @@ impl FuzzedHost {
         let batch = proptest::collection::vec(inputs, BATCH_LEN);
         let talked = TestRunner::new(config).run(&batch, |batch| {
             self.runtime.block_on(async {
-                join_all(batch.iter().map(|input| talk(self, input))).await;
+                join_all(batch.iter().map(|input| talk(&self, input))).await;
                 self.assert_healthy().await;
             });
             Ok(())
         });
         talked.unwrap_or_else(|error| panic!("{error}"));
+
+        // The log of the last batch is complete only when the host has stopped.
+        assert_no_panic(&self.weft.final_log());
     }
 }
 

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use weft_servers::Signal;
 
 use crate::support::guests::{GREEDY, SERVICE};
 use crate::support::{AppFile, Http1, Reply, Weft, assert_has, command, empty, guest, http1, request, send};
@@ -306,7 +307,7 @@ mod slow {
 
         let stalled = weft.stall_log();
         weft.get("/greedy/a/log?n=500").await;
-        weft.signal("-TERM");
+        weft.signal(Signal::TERM);
         weft_servers::eventually("the host has exited", async || weft.has_exited()).await;
         drop(stalled);
         assert!(weft.wait().success());

@@ -36,7 +36,7 @@ mod slow {
     async fn instances_start_from_the_initialized_state_and_keep_nothing_of_each_other() {
         for args in [&["--verify-restore"][..], &["--no-instance-restore"]] {
             let app = app("config: { mode: fast }, env: { LANG: en }");
-            let weft = Weft::app(&app, args);
+            let mut weft = Weft::app(&app, args);
             let seed = text(&weft, "/seed").await;
             for _ in 0..3 {
                 for (path, expected) in [
@@ -61,7 +61,7 @@ mod slow {
                 metrics.text().lines().any(is_restored),
                 args == ["--verify-restore"]
             );
-            assert!(!weft.log().contains("differs from the memory"));
+            assert!(!weft.final_log().contains("differs from the memory"));
         }
     }
 

@@ -164,7 +164,7 @@ mod kernel {
 
     #[tokio::test]
     async fn instance_that_cannot_be_reused_is_restored_and_the_reason_is_reported_once() {
-        let weft = Weft::start(&[MEMO], &["--reuse", "1000"]);
+        let mut weft = Weft::start(&[MEMO], &["--reuse", "1000"]);
         for _ in 0..3 {
             assert_eq!(count(&weft, "/count").await, 1);
             assert_eq!(count(&weft, "/count").await, 2);
@@ -187,6 +187,9 @@ mod kernel {
             weft.log().contains("`limits.reuse` had no effect")
         })
         .await;
-        assert_eq!(weft.log().matches("`limits.reuse` had no effect").count(), 1);
+        assert_eq!(
+            weft.final_log().matches("`limits.reuse` had no effect").count(),
+            1
+        );
     }
 }

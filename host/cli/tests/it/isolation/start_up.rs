@@ -87,7 +87,7 @@ fn assert_no_marker(folder: &Path) -> usize {
 
 #[tokio::test]
 async fn thousand_requests_share_one_start_up_and_nothing_else() {
-    let weft = deployed(&app("", ""), &["--verify-restore"]).await;
+    let mut weft = deployed(&app("", ""), &["--verify-restore"]).await;
     let boot = text(&weft, "/boot").await;
 
     for _ in 0..500 {
@@ -109,13 +109,13 @@ async fn thousand_requests_share_one_start_up_and_nothing_else() {
     );
     assert_eq!(weft.metric(SAVED).await, Some(1.0));
     assert_eq!(weft.api("/v1/actors")["actors"][0]["start_up"], "once");
-    assert!(!weft.log().contains("differs from the memory"));
+    assert!(!weft.final_log().contains("differs from the memory"));
 }
 
 #[tokio::test]
 async fn start_up_that_fails_or_writes_rejects_the_deploy() {
     let app = app("", "");
-    let weft = deployed(&app, &[]).await;
+    let mut weft = deployed(&app, &[]).await;
 
     for (mode, cause) in [
         ("fail", "*** is not valid"),
@@ -134,7 +134,7 @@ async fn start_up_that_fails_or_writes_rejects_the_deploy() {
         assert_has(&output, cause);
     }
     assert_eq!(weft.api("/v1/actors")["actors"][0]["start_up"], "once");
-    assert!(!weft.log().contains(MARKER));
+    assert!(!weft.final_log().contains(MARKER));
 }
 
 #[tokio::test]
@@ -192,7 +192,7 @@ mod slow {
     async fn changed_setting_or_secret_applies_at_once_without_a_compiler_or_a_file() {
         let (app, cache) = (app("", ""), tempfile::tempdir().unwrap());
         let env = [("WEFT_CACHE_DIR", cache.path().to_str().unwrap())];
-        let weft = Weft::up(&[], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
+        let mut weft = Weft::up(&[], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
         put_secret(&weft, &app, "first").await;
         weft.cli(&["deploy", &app.arg()]).await;
         let compiled = weft.metric(COMPILED).await;
@@ -213,10 +213,10 @@ mod slow {
 
         assert!(deploy(&weft, &app, "env.MODE=large").await.0);
         assert_eq!(text(&weft, "/stored").await, (6 << 20).to_string());
-        assert!(!weft.log().contains(MARKER));
+        assert!(!weft.final_log().contains(MARKER));
 
         // A new run of the host has no image until the first call.
-        let weft = Weft::up(&[], &[], &env, weft.stop());
+        let weft = Weft::up(&[], &[], &env, weft.data.clone());
         assert_eq!(weft.api("/v1/actors")["actors"][0]["start_up"], "not yet");
         assert_eq!(text(&weft, "/boot").await, text(&weft, "/boot").await);
         assert!(assert_no_marker(weft.data.path()) > 3 && assert_no_marker(cache.path()) > 3);
@@ -225,7 +225,7 @@ mod slow {
     #[tokio::test]
     async fn start_up_that_cannot_be_shared_runs_for_each_request_and_never_writes() {
         let app = app("", "");
-        let weft = host(&app, &[]).await;
+        let mut weft = host(&app, &[]).await;
 
         let (_, output) = deploy(&weft, &app, "env.MODE=read-and-create").await;
         assert_has(
@@ -246,7 +246,7 @@ mod slow {
         assert_has(&output, "because it takes 8 secure random bytes");
         assert_ne!(text(&weft, "/stored").await, text(&weft, "/stored").await);
         assert_eq!(weft.metric(SAVED).await.unwrap_or_default(), 0.0);
-        assert!(!weft.log().contains(MARKER));
+        assert!(!weft.final_log().contains(MARKER));
     }
 
     #[tokio::test]

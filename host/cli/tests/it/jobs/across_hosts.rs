@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use weft_servers::{Nats, Postgres, eventually};
+use weft_servers::{Nats, Postgres, Signal, eventually};
 
 use super::queues::{column, create_tables, enqueue, postgres, ran, until_counts};
 use crate::calls::link_options::Work;
@@ -126,7 +126,7 @@ async fn job_of_a_killed_host_is_taken_over() {
     lattice.place("back", "h2").await;
     lattice.hosts[0].get("/enqueue?how=hang").await;
     until_counts(&lattice.hosts[0], [0, 0, 1, 0]).await;
-    lattice.hosts[1].signal("-KILL");
+    lattice.hosts[1].signal(Signal::KILL);
     lattice.cli(&["actor", "place", "back", "--host", "h1"]);
     // Ending the lease saves the wait for it, which the long tests include.
     lattice.hosts[0]

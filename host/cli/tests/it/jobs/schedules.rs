@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use weft_servers::Signal;
+
 use crate::lattice::controllers::{leader_of, three};
 use crate::support::guests::{CALLEE, KV};
 use crate::support::lattice::{Lattice, component};
@@ -137,10 +139,10 @@ mod slow {
             .iter()
             .find(|host| host.ready["host"] == leader.as_str())
             .unwrap();
-        leader.signal("-STOP");
+        leader.freeze();
         more_ticks(other).await;
         // The resumed controller believes that it is still the leader, and that ticks are due.
-        leader.signal("-CONT");
+        leader.signal(Signal::CONT);
         let ticks = more_ticks(other).await;
         // A slow machine can only lower the number of ticks, so this assertion does not depend on timing.
         assert!(

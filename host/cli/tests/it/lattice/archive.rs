@@ -1,10 +1,10 @@
 //! Archives: a lattice is exported, and imported elsewhere or after the loss of its controller.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use weft_servers::{eventually, when};
 
 use crate::security::secrets::put_by;
 use crate::support::guests::{HELLO, KV, SECRET};
@@ -118,15 +118,12 @@ async fn an_exported_lattice_is_served_elsewhere_once_it_has_what_no_archive_can
     }
     assert!(!told.contains("components are missing"), "{told}");
     std::fs::copy(&key, new.hosts[0].data.path().join("root.key")).unwrap();
-    let mut password = String::new();
-    for _ in 0..600 {
-        password = new.hosts[0].get("/safe/password").await.text().to_owned();
-        if password == "string: hunter2" {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert_eq!(password, "string: hunter2", "{}", new.hosts[0].log());
+    eventually("the secret is opened", async || {
+        when(new.hosts[0].get("/safe/password").await, |reply| {
+            reply.text() == "string: hunter2"
+        })
+    })
+    .await;
 
     // Changes made after the import are overwritten only with `--replace`.
     new.cli(&["deploy", one("more", HELLO).path().to_str().unwrap()]);
@@ -143,18 +140,13 @@ async fn an_exported_lattice_is_served_elsewhere_once_it_has_what_no_archive_can
         [&json!([]), &json!([])]
     );
     assert!(new.hosts[0].data.path().join("control.redb.before").exists());
-    let mut actors = String::new();
-    for _ in 0..300 {
-        actors = new.cli(&["get", "actors"]);
-        if !actors.contains("default/more") {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert!(
-        actors.contains("default/safe") && !actors.contains("default/more"),
-        "{actors}"
-    );
+    let actors = eventually("the later app is gone", async || {
+        when(new.cli(&["get", "actors"]), |actors| {
+            !actors.contains("default/more")
+        })
+    })
+    .await;
+    assert!(actors.contains("default/safe"), "{actors}");
 }
 
 mod slow {
@@ -222,17 +214,12 @@ mod slow {
         lattice.hosts.push(second);
         lattice.wait_for_members(2).await;
         let import = ["controller", "import", &file, "--replace"];
-        let mut controllers = 0;
-        for _ in 0..300 {
-            let listed = lattice.cli(&["get", "controllers", "--output", "json"]);
-            let listed: Value = serde_json::from_str(&listed).unwrap();
-            controllers = listed["controllers"].as_array().unwrap().len();
-            if controllers == 2 {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        assert_eq!(controllers, 2);
+        eventually("there are two controllers", async || {
+            when(lattice.json(&["get", "controllers"]), |listed| {
+                listed["controllers"].as_array().unwrap().len() == 2
+            })
+        })
+        .await;
         let told = refusal(&lattice.hosts[0], &import).await;
         assert!(
             told.contains("h1, h2") && told.contains("weft controller remove"),

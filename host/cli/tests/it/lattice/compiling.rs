@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 use tempfile::TempDir;
-use weft_servers::{StalledCompiler, eventually, when};
+use weft_servers::{Signal, StalledCompiler, eventually, when};
 
 use crate::support::guests::{ECHO, FAULT, HELLO};
 use crate::support::lattice::{Lattice, component, conditions};
@@ -176,7 +176,7 @@ mod slow {
 
         let mut old = site.lattice.hosts.remove(1);
         let stop = async {
-            old.signal("-TERM");
+            old.signal(Signal::TERM);
             eventually("the old host has stopped", async || old.has_exited()).await;
         };
         assert_all_ok(&under_requests(&site.lattice.hosts, "/", stop).await.1);
@@ -246,14 +246,14 @@ mod slow {
         site.lattice.hosts.push(successor);
 
         let stop = async {
-            stopping[0].signal("-TERM");
+            stopping[0].signal(Signal::TERM);
             eventually("the first host leaves the actor to the second", async || {
                 stopping[0].has_exited()
             })
             .await;
             conditions(&stopping[1], &["does not run there yet"], true).await;
 
-            stopping[1].signal("-TERM");
+            stopping[1].signal(Signal::TERM);
             outlast_grace().await;
             assert!(!stopping[1].has_exited());
             drop(stalled);

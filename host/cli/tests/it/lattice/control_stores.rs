@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use weft_servers::{eventually, when};
+use weft_servers::{Signal, eventually, when};
 
 use crate::support::guests::HELLO;
 use crate::support::lattice::{Lattice, calls, hosts_of, one};
@@ -155,7 +155,7 @@ mod slow {
         lattice.place("caller", "h1").await;
         lattice.place("callee", "h2").await;
         assert_eq!(lattice.hosts[0].get("/mix").await.text(), "same\n");
-        lattice.hosts[1].signal("-STOP");
+        lattice.hosts[1].freeze();
         let answers = futures::future::join_all((0..20).map(|_| lattice.hosts[0].get("/mix")));
         let gone = async {
             while hosts_of(&lattice.hosts[0]).await.len() != 1 {
@@ -166,7 +166,7 @@ mod slow {
         for answer in answers {
             assert_eq!(answer.problem(), (503, "unavailable".to_owned()));
         }
-        lattice.hosts.remove(1).signal("-CONT");
+        lattice.hosts.remove(1).signal(Signal::CONT);
     }
 
     #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use weft_servers::{eventually, when};
+use weft_servers::{Signal, eventually, when};
 
 use crate::support::guests::HELLO;
 use crate::support::lattice::{Lattice, one};
@@ -172,7 +172,7 @@ mod slow {
         assert!(told.contains("weft controller transfer"), "{told}");
 
         let still = lattice.hosts.iter().find(|host| host.ready["host"] == next);
-        still.unwrap().signal("-STOP");
+        still.unwrap().freeze();
         // Make changes through a host that still considers the paused controller the leader, and then over NATS.
         let told = other.cli(&["delete", "app", "first"]).await;
         assert!(told.contains("first"), "{told}");
@@ -180,7 +180,7 @@ mod slow {
         lattice.cli(&["deploy", &app.path().display().to_string()]);
         let needed = other.try_cli(&["drain", "h1"]).await;
         assert!(!needed.status.success());
-        still.unwrap().signal("-CONT");
+        still.unwrap().signal(Signal::CONT);
         lattice.settle().await;
     }
 
@@ -232,17 +232,14 @@ mod slow {
         // A removal that would leave no majority is rejected.
         lattice.hosts.pop().unwrap().kill();
         lattice.wait_for_members(3).await;
-        let mut told = String::new();
-        for _ in 0..100 {
+        eventually("the refusal names the majority", async || {
             let refused = lattice.hosts[0].try_cli(&["controller", "remove", "h2"]).await;
-            told = String::from_utf8(refused.stderr).unwrap();
             assert!(!refused.status.success());
-            if told.contains("no majority") {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        assert!(told.contains("no majority"), "{told}");
+            when(String::from_utf8(refused.stderr).unwrap(), |told| {
+                told.contains("no majority")
+            })
+        })
+        .await;
     }
 
     #[tokio::test]
@@ -277,14 +274,12 @@ mod slow {
         let new = controller(&lattice, "h5", fresh());
         lattice.hosts.push(new);
         let learns = async |host: &Weft, name: &str| {
-            for _ in 0..300 {
-                let (controllers, _) = controllers_of(host).await;
-                if controllers.contains(&(name.to_owned(), "learner".to_owned())) {
-                    return;
-                }
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-            panic!("{name} does not learn\n{}", host.log());
+            eventually(&format!("{name} learns"), async || {
+                when(controllers_of(host).await.0, |controllers| {
+                    controllers.contains(&(name.to_owned(), "learner".to_owned()))
+                })
+            })
+            .await;
         };
         learns(&lattice.hosts[0], "h5").await;
         lattice.cli(&["controller", "replace", "h3", "h5"]);
@@ -387,15 +382,10 @@ mod slow {
         let second = start("h2");
         let hosts = [first.await.unwrap(), second.await.unwrap()];
         for host in &hosts {
-            let mut seen = (Vec::new(), 0);
-            for _ in 0..300 {
-                seen = controllers_of(host).await;
-                if seen.0.len() == 2 {
-                    break;
-                }
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-            assert_eq!(seen.0.len(), 2, "{seen:?}\n{}", host.log());
+            eventually("a host sees two controllers", async || {
+                when(controllers_of(host).await.0, |seen| seen.len() == 2)
+            })
+            .await;
         }
     }
 

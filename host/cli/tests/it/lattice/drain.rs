@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use weft_servers::Signal;
+
 use super::controllers::{fresh, three};
 use crate::support::guests::{CONFIG, KV};
 use crate::support::lattice::{Lattice, component};
@@ -89,7 +91,9 @@ routes:
             .await;
 
         // Without a leader nothing is recorded, but the dead hosts must not vanish from the list.
-        lattice.hosts[..2].iter().for_each(|host| host.signal("-KILL"));
+        lattice.hosts[..2]
+            .iter()
+            .for_each(|host| host.signal(Signal::KILL));
         let gone = async || lattice.hosts[3].api("/v1/hosts")["gone"].as_array().map(Vec::len) == Some(2);
         weft_servers::eventually("both hosts are listed as gone", gone).await;
     }
@@ -133,7 +137,7 @@ routes:
         };
         for round in 0..3 {
             let mut host = lattice.hosts.remove(0);
-            host.signal("-TERM");
+            host.signal(Signal::TERM);
             deploy(&lattice, round);
             for other in &lattice.hosts {
                 assert_has(other.get("/round").await.text(), &format!("r{round}"));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weft_servers::Nats;
+use weft_servers::{Nats, Signal, eventually, when};
 
 use crate::support::guests::HELLO;
 use crate::support::lattice::{Lattice, calls, one};
@@ -15,14 +15,11 @@ async fn hosts_keep_serving_without_their_controller_and_report_a_condition() {
     lattice.deploy(&one("hello", HELLO)).await;
     lattice.hosts.remove(0).kill();
     let second = &lattice.hosts[0];
-    let mut told = String::new();
-    for _ in 0..200 {
-        told = String::from_utf8(second.try_cli(&["get", "hosts"]).await.stderr).unwrap();
-        if told.contains("nothing can be changed") {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let told = eventually("the host misses its controller", async || {
+        let told = String::from_utf8(second.try_cli(&["get", "hosts"]).await.stderr).unwrap();
+        when(told, |told| told.contains("nothing can be changed"))
+    })
+    .await;
     assert!(told.contains("h2: no controller can be reached"), "{told}");
     assert_eq!(second.get("/").await.status, 200);
 }
@@ -39,15 +36,12 @@ mod slow {
             assert_eq!(host.get("/").await.status, 200);
         }
         let second = &lattice.hosts[1];
-        let mut told = String::new();
-        for _ in 0..100 {
-            told = second.cli(&["get", "hosts", "--output", "json"]).await;
-            if told.contains("lost") {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        assert!(told.contains("the connection to NATS is lost"), "{told}");
+        second
+            .cli_until(
+                &["get", "hosts", "--output", "json"],
+                "the connection to NATS is lost",
+            )
+            .await;
         let told = second.try_cli(&["get", "hosts"]).await;
         let told = String::from_utf8(told.stderr).unwrap();
         assert!(told.contains("h2: the connection to NATS is lost"), "{told}");
@@ -61,19 +55,13 @@ mod slow {
         assert!(!refused.status.success());
         lattice.nats.restart();
         lattice.wait_for_members(2).await;
-        let mut deleted = false;
-        for _ in 0..100 {
-            deleted = lattice.hosts[1]
-                .try_cli(&["delete", "app", "hello"])
-                .await
-                .status
-                .success();
-            if deleted {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-        assert!(deleted, "{}", lattice.hosts[1].log());
+        eventually("the app can be deleted", async || {
+            when(
+                lattice.hosts[1].try_cli(&["delete", "app", "hello"]).await,
+                |output| output.status.success(),
+            )
+        })
+        .await;
     }
 
     #[tokio::test]
@@ -138,7 +126,7 @@ mod slow {
         let victim = &lattice.hosts[1];
         let kill = async {
             killed.await;
-            victim.signal("-KILL");
+            victim.signal(Signal::KILL);
         };
         let (ended, ()) = tokio::join!(futures::future::join_all((0..40).map(waiting)), kill);
         for (status, elapsed) in &ended {
@@ -197,12 +185,6 @@ mod slow {
         assert_eq!(one[0]["pinned_by"], serde_json::json!(["default/hello/hello"]));
         assert_eq!(all["unanswered"], serde_json::json!([]));
         lattice.hosts.remove(1).kill();
-        for _ in 0..300 {
-            if has(&lattice.hosts[1]).await {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        panic!("nobody took it: {}", lattice.hosts[0].log());
+        eventually("another host has a copy", async || has(&lattice.hosts[1]).await).await;
     }
 }

@@ -31,7 +31,7 @@ mod slow {
     #[tokio::test]
     async fn idle_lattice_of_three_hosts_sends_few_messages() {
         let (port, config) = monitored();
-        let lattice = Lattice::with_real_timers(3, &config).await;
+        let lattice = Lattice::of_with(3, &config, &[]).await;
         lattice.deploy(&one("hello", HELLO)).await;
         // Ten seconds after it has joined, a host needs no echo of its own heartbeats.
         tokio::time::sleep(Duration::from_secs(12)).await;

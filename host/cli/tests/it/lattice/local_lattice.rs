@@ -61,7 +61,7 @@ async fn the_shop_is_spread_over_three_hosts_and_served_by_each() {
         .stderr(std::fs::File::create(&log).unwrap());
     let mut script = Script(script.spawn().unwrap());
     let said = || std::fs::read_to_string(&log).unwrap();
-    // With an empty cache, the hosts compile the whole shop at a low priority.
+    // With an empty cache, the hosts compile the whole shop.
     for _ in 0..2_400 {
         if said().contains("The shop is at") || script.0.try_wait().unwrap().is_some() {
             break;

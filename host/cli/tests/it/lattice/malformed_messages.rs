@@ -81,7 +81,7 @@ mod slow {
     #[tokio::test]
     async fn host_survives_malformed_messages_on_all_its_subjects() {
         let (port, config) = monitored();
-        let lattice = Lattice::of_with(2, &config, &[]).await;
+        let mut lattice = Lattice::of_with(2, &config, &[]).await;
         lattice.deploy(&one("hello", HELLO)).await;
         let subjects = subjects_of("h1", &monitor(port, "/connz?subs=1"));
         // The list must at least have calls, control, streams, answers, artifacts, membership and the inboxes.
@@ -110,11 +110,14 @@ mod slow {
         tokio::time::sleep(Duration::from_secs(1)).await;
         for host in &lattice.hosts {
             assert_eq!(host.get("/").await.status, 200);
-            assert!(!host.log().contains("panicked"), "{}", host.log());
         }
         lattice.wait_for_members(2).await;
         lattice.cli(&["delete", "app", "hello"]);
         lattice.settle().await;
         assert_eq!(lattice.hosts[1].get("/").await.status, 404);
+
+        for host in lattice.hosts.iter_mut().rev() {
+            assert!(!host.final_log().contains("panicked"), "{}", host.log());
+        }
     }
 }

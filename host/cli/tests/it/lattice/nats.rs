@@ -28,14 +28,14 @@ fn a_login_can_be_part_of_the_url_and_is_never_printed() {
     ] {
         let nats = Nats::start(&format!("authorization {{ {config} }}"));
         let url = |login: &str| nats.url().replace("//", &format!("//{login}@"));
-        let host = Weft::host(&url(login), "h1", &["--controller"], fresh());
+        let mut host = Weft::host(&url(login), "h1", &["--controller"], fresh());
         assert_has(&hosts_at(&[&url(login)]).unwrap(), "h1");
         let refusal = hosts_at(&[&url("ada:s3cret2")]).unwrap_err();
         let shown = [
             refusal,
-            host.log(),
             host.api("/v1/hosts").to_string(),
             host.api("/v1/diagnostics").to_string(),
+            host.final_log(),
         ];
         assert!(!shown.concat().contains("s3cret"), "{shown:?}");
     }

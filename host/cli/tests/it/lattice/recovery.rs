@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use tempfile::TempDir;
+use weft_servers::Signal;
 
 use super::controllers::{fresh, three};
 use crate::support::guests::HELLO;
@@ -138,9 +139,9 @@ mod slow {
         while original.api("/v1/host")["uptime_s"].as_u64().unwrap() < 4 {
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
-        original.signal("-STOP");
+        original.freeze();
         let mut later = Weft::host(&url, "h2", &[], clone);
-        original.signal("-CONT");
+        original.signal(Signal::CONT);
         assert_eq!(later.wait().code(), Some(4));
         later.wait_for_log("another process is already running").await;
         lattice.hosts.push(original);

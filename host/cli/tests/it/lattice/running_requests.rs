@@ -2,11 +2,11 @@
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use weft_servers::{Nats, eventually};
+use weft_servers::eventually;
 
 use crate::support::guests::RESILIENT;
 use crate::support::lattice::{Lattice, component};
-use crate::support::{AppFile, REAL_TIMERS, Weft, assert_all_ok, under_requests};
+use crate::support::{AppFile, Weft, assert_all_ok, under_requests};
 
 pub(super) fn app(number: u32) -> AppFile {
     let actor = format!(
@@ -28,8 +28,8 @@ routes: [{{ actor: front }}]
 }
 
 /// A lattice in which `back` runs only on h2.
-async fn lattice_of(hosts: usize, env: &[(&str, &str)]) -> Lattice {
-    let lattice = Lattice::on(Nats::start(""), hosts, &["--body-pause", "10m"], env).await;
+async fn lattice_of(hosts: usize) -> Lattice {
+    let lattice = Lattice::of_with(hosts, "", &["--body-pause", "10m"]).await;
     lattice.deploy(&app(1)).await;
     lattice.place("back", "h2").await;
     lattice
@@ -64,7 +64,7 @@ impl Running {
 
 #[tokio::test]
 async fn request_stays_in_its_revision_during_the_first_update_and_a_rollback() {
-    let lattice = lattice_of(2, &[]).await;
+    let lattice = lattice_of(2).await;
     let host = &lattice.hosts[0];
     let next = app(2);
 
@@ -85,8 +85,8 @@ mod slow {
     #[tokio::test]
     async fn requests_of_each_revision_reach_a_callee_that_has_moved_to_another_host_or_to_their_own() {
         for (successor, has_left) in [("h3", false), ("h3", true), ("h1", false), ("h1", true)] {
-            // With the real timers, h1 keeps `back` for long enough that the deploy finds it there.
-            let mut lattice = lattice_of(3, REAL_TIMERS).await;
+            // h1 keeps `back` for long enough that the deploy finds it there.
+            let mut lattice = lattice_of(3).await;
             let runs_back =
                 || lattice.hosts[0].api("/v1/actors?name=back")["actors"][0]["applied_revision"].is_u64();
             eventually("h1 has dropped the callee", async || !has_left || !runs_back()).await;

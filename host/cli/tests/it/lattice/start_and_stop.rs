@@ -3,11 +3,11 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use weft_servers::{eventually, free_port, wait_for, when};
+use weft_servers::{Signal, eventually, free_port, wait_for, when};
 
 use crate::support::guests::{CONFIG, FAULT, RESILIENT};
 use crate::support::lattice::Lattice;
-use crate::support::{AppFile, REAL_TIMERS, Weft, assert_has, guest};
+use crate::support::{AppFile, Weft, assert_has, guest};
 
 fn app() -> AppFile {
     AppFile::new(&format!(
@@ -69,13 +69,13 @@ mod slow {
     /// A new host often hears of other hosts before it hears of the controller.
     #[tokio::test(flavor = "multi_thread")]
     async fn host_that_has_just_joined_finds_the_controller() {
-        let mut lattice = Lattice::with_real_timers(1, "").await;
+        let mut lattice = Lattice::of(1).await;
         let app = app();
         lattice.deploy(&app).await;
         let (deploy, events, controllers) = (["deploy", &app.arg()], ["events"], ["get", "controllers"]);
         for name in ["h2", "h3", "h4", "h5"] {
             let data = Arc::new(tempfile::tempdir().unwrap());
-            let host = Weft::host_with(&lattice.nats.url(), name, &[], REAL_TIMERS, data);
+            let host = Weft::host(&lattice.nats.url(), name, &[], data);
             let (_, events, controllers) =
                 tokio::join!(host.cli(&deploy), host.cli(&events), host.cli(&controllers));
             assert_has(&events, "site");
@@ -101,7 +101,7 @@ mod slow {
         };
         let stop = async {
             draining.wait_until_live(2).await;
-            draining.signal("-TERM");
+            draining.signal(Signal::TERM);
         };
         let (_, own, ()) = tokio::join!(forwarded, own, stop);
         assert_ne!(own.map(|reply| reply.status), Some(200));

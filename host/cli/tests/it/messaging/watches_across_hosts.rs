@@ -3,7 +3,7 @@
 use weft_servers::{Nats, Redis, eventually, when};
 
 use crate::support::guests::{KV, WATCHER};
-use crate::support::lattice::{Lattice, component, hosts_of};
+use crate::support::lattice::{Lattice, component};
 use crate::support::{AppFile, WAIT_MAX};
 
 /// An app with `kv`, served at `/`, and `reader`, which watches the bucket `items` of one store on `backend`.
@@ -45,18 +45,6 @@ impl Lattice {
         .await;
     }
 
-    /// Waits until every host knows that the others serve. Until then, two hosts can take the same key.
-    async fn wait_until_joined(&self) {
-        let serves = |seen: &serde_json::Value| seen["applied_index"] != 0 && seen["starting"] == false;
-
-        for host in &self.hosts {
-            eventually("a host sees that all hosts serve", async || {
-                when(hosts_of(host).await, |seen| seen.iter().all(serves))
-            })
-            .await;
-        }
-    }
-
     /// The number of changes that were handled on each host.
     async fn handled(&self) -> Vec<u64> {
         let mut handled = Vec::new();
@@ -78,7 +66,6 @@ impl Lattice {
 async fn is_told_once(lattice: &Lattice, backend: &str) {
     const KEYS: usize = 40;
     lattice.deploy(&watched(backend)).await;
-    lattice.wait_until_joined().await;
 
     for n in 0..KEYS {
         lattice.set(n % lattice.hosts.len(), &format!("k{n}")).await;
@@ -86,15 +73,13 @@ async fn is_told_once(lattice: &Lattice, backend: &str) {
     for n in 0..KEYS {
         lattice.wait_until_told(&format!("k{n}"), "1").await;
     }
-    let mut handled = lattice.handled().await;
     // A watcher records a notification before its invocation has ended, and only then is the invocation counted.
-    for _ in 0..100 {
-        if handled.iter().sum::<u64>() >= KEYS as u64 {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        handled = lattice.handled().await;
-    }
+    let handled = eventually("all changes are counted", async || {
+        when(lattice.handled().await, |handled| {
+            handled.iter().sum::<u64>() >= KEYS as u64
+        })
+    })
+    .await;
     assert_eq!(handled.iter().sum::<u64>(), KEYS as u64, "{handled:?}");
     assert!(handled.iter().all(|handled| *handled > 0), "{handled:?}");
 }

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 use weft_capabilities::{Sql, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
-use weft_servers::{Nats, Postgres, Proxy, Redis, eventually};
+use weft_servers::{Nats, Postgres, Proxy, Redis, Signal, eventually};
 
 use crate::lattice::controllers::{leader_of, three};
 use crate::support::guests::{KV, SQL};
@@ -275,7 +275,7 @@ mod slow {
     async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
         let (one, two) = (Redis::start(), Redis::start());
         // The first host has to drain its keys before it takes the suspended host for gone.
-        let lattice = Lattice::with_real_timers(2, "").await;
+        let lattice = Lattice::of(2).await;
         lattice.deploy(&on(&one)).await;
         let (first, late) = (&lattice.hosts[0], &lattice.hosts[1]);
         fill(first, "filled", 4).await;
@@ -331,13 +331,13 @@ mod slow {
             tokio::pin!(write);
             let waits = timeout(Duration::from_millis(300), &mut write).await;
             assert!(waits.is_err(), "it was not held: {}", waits.unwrap().text());
-            late.signal("-STOP");
+            late.freeze();
             allow_writes();
             eventually("data move finished", async || {
                 first.log().contains("data move finished")
             })
             .await;
-            late.signal("-CONT");
+            late.signal(Signal::CONT);
             let written = write.await;
             assert_eq!(written.status, 200, "{}", written.text());
         };

@@ -14,7 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use weft_capabilities::sql::lexer;
 use weft_capabilities::sql::tables::Dialect;
-use weft_servers::{Postgres, eventually};
+use weft_servers::{Postgres, Signal, eventually};
 
 use crate::support::apps::component;
 use crate::support::guests::SQL;
@@ -378,7 +378,7 @@ impl Twins {
                         .any(|line| line.contains("data move") && line.contains(*step))
                 };
                 if step.take_if(is_reached).is_some() {
-                    self.host.signal("-KILL");
+                    self.host.signal(Signal::KILL);
                     break Some(running.await.is_some());
                 }
                 if let Ok(answer) = tokio::time::timeout(Duration::from_millis(2), &mut running).await {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use serde_json::Value;
-use weft_servers::{Redis, eventually, free_port};
+use weft_servers::{Redis, Signal, eventually, free_port};
 
 use crate::support::apps::{Load, again, kv_app};
 use crate::support::{AppFile, Weft, over_unix};
@@ -145,7 +145,7 @@ async fn killed_at(step: &str) {
                 lines.any(|line| line.contains("data move reached its next step") && line.contains(step))
             };
             eventually(&format!("the move is {step}"), async || is_there()).await;
-            weft.signal("-KILL");
+            weft.signal(Signal::KILL);
         };
         tokio::join!(deploy, killed);
     };

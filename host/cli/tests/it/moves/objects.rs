@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::future::join_all;
 use serde_json::Value;
-use weft_servers::{S3, eventually};
+use weft_servers::{S3, Signal, eventually};
 
 use crate::support::apps::{Load, again, component};
 use crate::support::guests::BLOB;
@@ -204,7 +204,7 @@ async fn killed_at(step: &str) {
                 lines.any(|line| line.contains("data move reached its next step") && line.contains(step))
             };
             eventually(&format!("the move is {step}"), async || is_there()).await;
-            weft.signal("-KILL");
+            weft.signal(Signal::KILL);
         };
         tokio::join!(deploy, killed);
     };

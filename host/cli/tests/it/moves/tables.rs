@@ -7,7 +7,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use weft_capabilities::{Sql, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
-use weft_servers::{Postgres, Redis, eventually};
+use weft_servers::{Postgres, Redis, Signal, eventually};
 
 use crate::deploys::shop::manifest;
 use crate::support::apps::{Load, again, component};
@@ -115,7 +115,7 @@ async fn killed_at(step: &str) {
                 lines.any(|line| line.contains("data move reached its next step") && line.contains(step))
             };
             eventually(&format!("the move is {step}"), async || is_there()).await;
-            weft.signal("-KILL");
+            weft.signal(Signal::KILL);
         };
         tokio::join!(deploy, killed);
     };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use weft_servers::{Nats, eventually, free_port, when};
+use weft_servers::{Nats, Signal, eventually, free_port, when};
 
 use crate::support::apps::component;
 use crate::support::guests::{ECHO, FAULT, MEMO, SCRIPTED, SECRET};
@@ -211,7 +211,7 @@ routes: [{{ actor: web }}]
     })
     .await;
 
-    host.signal("-TERM");
+    host.signal(Signal::TERM);
     host.wait_for_log("INFO weft_host: draining").await;
     eventually("the host is not ready", async || {
         get(host.monitor, "/ready").await.status == 503
@@ -229,7 +229,7 @@ async fn responses_end_their_connections_during_the_shutdown_delay() {
     let before = Reply::read(first.sender.send_request(count()).await.unwrap()).await;
     assert_eq!(before.status, 200);
 
-    host.signal("-TERM");
+    host.signal(Signal::TERM);
     eventually("the host is leaving", async || {
         get(host.monitor, "/ready").await.status == 503
     })

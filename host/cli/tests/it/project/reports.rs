@@ -125,6 +125,8 @@ impl Suite {
         for (message, level) in [("routine \"red\"", "INFO"), (&long, "INFO"), ("unusual", "WARN")] {
             assert_eq!(self.line(message).await["level"], level);
         }
+        // The guests log `detail` first, so it would have arrived before the other lines.
+        self.weft.wait_for_log("wrong ledger").await;
         assert!(
             !self.weft.log().contains("detail"),
             "the host hides the level debug"

@@ -99,6 +99,7 @@ impl Served {
             fresh.extend(answer["fresh"].as_array().unwrap().iter().map(Value::to_string));
         }
         assert_eq!(fresh.len(), 2000);
+        self.weft.wait_for_log("the actor starts").await;
         assert_eq!(self.weft.log().matches("the actor starts").count(), 1);
 
         self.put_secret("rotated").await;

@@ -313,7 +313,7 @@ while :; do sleep 0.1; done
             "--secret-files",
             folder,
         ];
-        let host = host(&nats, &args);
+        let mut host = host(&nats, &args);
         let env = "host: h1, env: { CARTS_TOKEN: '${secret:token}', CARTS_URL: 'carts://shop:${secret:token}@db/', \
                CARTS_PIN: '${file:pin}', CARTS_TEXT: '$${secret:token}' }";
         let file = app_by("[carts]", env);
@@ -363,13 +363,8 @@ while :; do sleep 0.1; done
             host.cli(&["get", "providers", "--output", "json"]).await,
             host.cli(&["get", "app", "store", "--output", "json"]).await,
             get(host.monitor, "/metrics").await.text().to_owned(),
-            host.log(),
         ];
-        for text in shown {
-            for value in [first, second, "s3cret%2F", "s3cond%2F", "f1le-pin", "n3w-pin"] {
-                assert!(!text.contains(value), "{value}: {text}");
-            }
-        }
+
         // Deleting the secret does not stop the running process.
         host.cli(&["secret", "delete", "store/token"]).await;
         assert_eq!(
@@ -377,7 +372,12 @@ while :; do sleep 0.1; done
             last["pid"],
             "it ended with its secret"
         );
-        host.stop();
+
+        for text in shown.into_iter().chain([host.final_log()]) {
+            for value in [first, second, "s3cret%2F", "s3cond%2F", "f1le-pin", "n3w-pin"] {
+                assert!(!text.contains(value), "{value}: {text}");
+            }
+        }
         assert_eq!(programs.running(&[]), [0_u32; 0]);
     }
 }

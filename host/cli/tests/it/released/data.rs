@@ -12,13 +12,15 @@ use tempfile::TempDir;
 use super::{read, releases};
 use crate::support::Weft;
 
+/// Copies the contents of a folder.
+pub(super) fn copy(from: &Path, to: &Path) {
+    let copied = Command::new("cp").args(["-r", "-T"]).args([from, to]).status();
+    assert!(copied.unwrap().success(), "{}", from.display());
+}
+
 /// A writable copy of the folder `name` of a release.
 pub(crate) fn folder(release: &Path, name: &str) -> Arc<TempDir> {
     let data = tempfile::tempdir().unwrap();
-    let copy = |from: &Path, to: &Path| {
-        let copied = Command::new("cp").args(["-r", "-T"]).args([from, to]).status();
-        assert!(copied.unwrap().success(), "{}", from.display());
-    };
     copy(&release.join(name), data.path());
     // The components are the same in all folders and are stored only once.
     copy(&release.join("components"), &data.path().join("artifacts"));

@@ -1,12 +1,13 @@
-//! Reads the store identities, the backups of replicated stores and the sealed recordings that a released build wrote.
+//! Reads the store identities, the backups of replicated stores, the sealed recordings and the certificates that a released build wrote.
 
 use std::fs::File;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 
 use futures::future::join_all;
 use serde_json::Value;
-use weft_servers::Nats;
+use weft_servers::{Nats, eventually, when};
 
 use super::data::{assert_stored_data, folder};
 use super::{read, releases_with};
@@ -131,5 +132,25 @@ fn released_sealed_recordings_replay_like_their_originals() {
         for replay in replays {
             assert_eq!(replay["verdict"], "same", "{replay}");
         }
+    }
+}
+
+#[tokio::test]
+async fn released_certificate_is_served_without_its_authority() {
+    for release in releases_with("https") {
+        let host = Weft::up(&[], &["--https", "127.0.0.1:0"], &[], folder(&release, "https"));
+        let address = host.ready["https"]
+            .as_str()
+            .unwrap()
+            .trim_start_matches("https://");
+
+        let mut curl = Command::new("curl");
+        curl.args(["-sSf", "--noproxy", "*", "--connect-to", &format!("::{address}")]);
+        curl.arg("--cacert").arg(release.join("https.pem"));
+        curl.arg("https://shop.example.com/mix");
+        eventually("curl accepts the certificate", async || {
+            when(curl.output().unwrap(), |output| output.stdout == b"same\n")
+        })
+        .await;
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use weft_observability::test_collector::TestCollector;
-use weft_servers::{Postgres, Redis};
+use weft_servers::{Postgres, Redis, eventually, when};
 
 use crate::support::apps::{Load, again, component};
 use crate::support::guests::{KV, SECRET, SQL};
@@ -117,13 +117,12 @@ async fn actor_reads_its_secrets_and_the_next_invocation_sees_new_values() {
 
     // The host reads the file again periodically.
     std::fs::write(files.path().join("tls/cert"), "renewed\n").unwrap();
-    for _ in 0..600 {
-        if weft.get("/certificate").await.text() == "string: renewed" {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
-    assert_eq!(weft.get("/certificate").await.text(), "string: renewed");
+    eventually("the new file is used", async || {
+        when(weft.get("/certificate").await, |reply| {
+            reply.text() == "string: renewed"
+        })
+    })
+    .await;
 
     // After a restart the host opens the values that it sealed before.
     let weft = again(weft.stop());
@@ -226,12 +225,10 @@ async fn new_root_key_is_loaded_at_run_time_and_replaces_the_old_after_resealing
     // The host recovers without a restart when the right file is back.
     std::fs::write(&file, text).unwrap();
     weft.wait_for_log("opened a secret").await;
-    for _ in 0..600 {
-        if weft.get("/password").await.status == 200 {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
+    eventually("the secret is opened", async || {
+        weft.get("/password").await.status == 200
+    })
+    .await;
     assert_eq!(weft.get("/password").await.text(), "string: kept");
 }
 
@@ -298,16 +295,10 @@ async fn redis_password_is_rotated_under_load_without_failed_calls() {
     .await;
     // A connection that still used the old password could not reconnect.
     server.cli(&["client", "kill", "user", "weft"]);
-    let healed = async {
-        for _ in 0..600 {
-            if weft.get("/one/a").await.status == 200 {
-                return true;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-        false
-    };
-    assert!(healed.await, "the new password is not used: {}", weft.log());
+    eventually("the new password is used", async || {
+        weft.get("/one/a").await.status == 200
+    })
+    .await;
 }
 
 mod slow {
@@ -389,7 +380,7 @@ providers:
             ("OTEL_BSP_SCHEDULE_DELAY", "100"),
             ("OTEL_TRACES_SAMPLER", "always_on"),
         ];
-        let weft = Weft::up(&[], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
+        let mut weft = Weft::up(&[], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
         let mut said = String::new();
         said += &must_put(&weft, "store/redis-password", right).await;
         said += &must_put(&weft, "clear/odd", wrong).await;
@@ -401,14 +392,10 @@ providers:
         assert_eq!(weft.send("PUT", "/one/a", "1").await.status, 200);
 
         said += &must_put(&weft, "redis-password", wrong).await;
-        let mut failed = weft.get("/one/a").await;
-        for _ in 0..600 {
-            if failed.status == 403 {
-                break;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-            failed = weft.get("/one/a").await;
-        }
+        let failed = eventually("the wrong password is used", async || {
+            when(weft.get("/one/a").await, |reply| reply.status == 403)
+        })
+        .await;
         assert_eq!((failed.status, failed.text()), (403, "access-denied\n"));
         for kind in [
             "apps",
@@ -431,9 +418,9 @@ providers:
         );
         said += metrics.text();
         said += &weft.cli(&["logs"]).await;
-        said += &weft.log();
         // On shutdown the host exports the spans that it still holds.
-        let data = weft.stop();
+        said += &weft.final_log();
+        let data = weft.data.clone();
         let spans = collector.spans();
         assert!(
             spans.iter().any(|span| span.name.starts_with("GET /")),

@@ -3,6 +3,8 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
+use weft_servers::eventually;
+
 use super::secrets::{put_by, secret_app};
 use crate::support::guests::SERVICE;
 use crate::support::lattice::Lattice;
@@ -25,12 +27,10 @@ async fn secret_sent_over_nats_is_sealed_and_opened_only_by_hosts_with_the_root_
     let app = secret_app(1);
     lattice.cli(&["deploy", app.path().to_str().unwrap()]);
     for host in &lattice.hosts {
-        for _ in 0..600 {
-            if host.get("/password").await.status == 200 {
-                break;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        }
+        eventually("the secret is opened", async || {
+            host.get("/password").await.status == 200
+        })
+        .await;
         assert_eq!(host.get("/password").await.text(), format!("string: {VALUE}"));
     }
     // The client seals to the public key that it is given and trusts no key from the network. Any host accepts the
@@ -90,12 +90,10 @@ mod slow {
         assert_eq!(lattice.hosts[0].get("/password").await.status, 200);
         assert_eq!(bare.get("/password").await.status, 502);
         std::fs::copy(&file, bare.data.path().join("root.key")).unwrap();
-        for _ in 0..600 {
-            if bare.get("/password").await.status == 200 {
-                break;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        }
+        eventually("the secret is opened", async || {
+            bare.get("/password").await.status == 200
+        })
+        .await;
         assert_eq!(bare.get("/password").await.text(), format!("string: {VALUE}"));
     }
 

@@ -201,7 +201,7 @@ mod slow {
     #[tokio::test]
     async fn store_with_an_unreachable_server_has_a_condition_until_it_recovers() {
         let mut server = Redis::start();
-        let weft = Weft::app(&redis_at(&server.url()), &[]);
+        let mut weft = Weft::app(&redis_at(&server.url()), &[]);
         wait_for_state(&weft, "up").await;
         assert_eq!(metric(&weft, "weft_provider_up", VALUES).await, "1");
         assert_eq!(first(&weft, "apps").await["conditions"], 0);
@@ -234,7 +234,7 @@ mod slow {
         assert_eq!(metric(&weft, "weft_provider_circuit_open", VALUES).await, "0");
         assert_eq!(metric(&weft, "weft_provider_downs_total", VALUES).await, "1");
         assert_eq!(first(&weft, "apps").await["conditions"], 0);
-        let log = weft.log();
+        let log = weft.final_log();
         assert_eq!(log.matches("the provider does not answer").count(), 1, "{log}");
         assert_eq!(log.matches("the provider answers again").count(), 1, "{log}");
     }

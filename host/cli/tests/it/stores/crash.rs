@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
-use weft_servers::eventually;
+use weft_servers::{Signal, eventually};
 
 use crate::deploys::shop;
 use crate::support::Weft;
@@ -30,7 +30,7 @@ async fn killed_while_writing<T, W: Future<Output = Option<T>>>(
     let kill = async {
         let enough = || acknowledged.borrow().len() >= acknowledged_min;
         eventually("enough is written", async || enough()).await;
-        weft.signal("-KILL");
+        weft.signal(Signal::KILL);
     };
     tokio::join!(join_all((0..CLIENTS).map(client)), kill);
     acknowledged.into_inner()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use weft_servers::{Proxy, eventually, when};
+use weft_servers::{Proxy, Signal, eventually, when};
 
 use super::backups::{PROVIDERS, app, count, deploy, write};
 use crate::support::lattice::Lattice;
@@ -170,10 +170,10 @@ mod slow {
         let (controller, new_home) = (&lattice.hosts[0], &lattice.hosts[1]);
         replace_home(controller, &saved).await;
 
-        controller.signal("-STOP");
+        controller.freeze();
         let old_home = Weft::host(&lattice.nats.url(), "h2", &[], data);
         let early = acknowledged(&old_home, 2).await;
-        controller.signal("-CONT");
+        controller.signal(Signal::CONT);
         assert_eq!(early, 0);
         let n = until_writable(&old_home, 2).await;
         assert_eq!(count(new_home, n).await, 3);
@@ -204,14 +204,14 @@ mod slow {
             panic!("the lattice has three hosts");
         };
         let saved = Saved::through(controller).await;
-        old_home.signal("-STOP");
+        old_home.freeze();
         replace_home(controller, &saved).await;
 
         let queued = join_all((1..=5).map(|n| acknowledged(old_home, n)));
         let resume = async {
             // The requests must be in the sockets of the paused host by then.
             tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-            old_home.signal("-CONT");
+            old_home.signal(Signal::CONT);
         };
         let (queued, ()) = tokio::join!(queued, resume);
         for (n, acknowledged) in (1..).zip(queued) {

@@ -39,7 +39,7 @@ async fn post(weft: &Weft, path: &str) -> String {
 #[tokio::test]
 async fn postgres_behaves_as_its_own_clients_know_it() {
     let server = Postgres::start();
-    let weft = Weft::app(&on(&server, "isolation: read-committed"), &[]);
+    let mut weft = Weft::app(&on(&server, "isolation: read-committed"), &[]);
 
     for (path, expected) in [
         (
@@ -53,7 +53,7 @@ async fn postgres_behaves_as_its_own_clients_know_it() {
     ] {
         assert_eq!(post(&weft, path).await, expected);
     }
-    assert!(!weft.log().contains("(id)=(1)"), "{}", weft.log());
+    assert!(!weft.final_log().contains("(id)=(1)"), "{}", weft.log());
 }
 
 mod slow {

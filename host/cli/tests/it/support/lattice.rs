@@ -2,13 +2,14 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::process::Stdio;
 use std::sync::Arc;
 
 use serde_json::Value;
 use weft_servers::{Nats, eventually, when};
 
 use crate::support::guests::{CALLEE, CALLER};
-use crate::support::{AppFile, REAL_TIMERS, Weft, guest, over_unix, weft};
+use crate::support::{AppFile, Weft, answer_of_all_hosts, command, guest, over_unix, stdout_of_success};
 
 /// The body of an order in the shop.
 pub(crate) const ORDER: &str = r#"{"customer": "Ada", "lines": [{"product": "rug", "quantity": 3}]}"#;
@@ -28,11 +29,6 @@ impl Lattice {
     /// Like [`Lattice::of`], with more server configuration and more arguments for each host.
     pub(crate) async fn of_with(hosts: usize, config: &str, more: &[&str]) -> Self {
         Self::on(Nats::start(config), hosts, more, &[]).await
-    }
-
-    /// Like [`Lattice::of`], with more server configuration and with the timers of a release build.
-    pub(crate) async fn with_real_timers(hosts: usize, config: &str) -> Self {
-        Self::on(Nats::start(config), hosts, &[], REAL_TIMERS).await
     }
 
     /// Like [`Lattice::of`], but on the given server and with environment variables for each host.
@@ -64,44 +60,16 @@ impl Lattice {
         }
     }
 
-    /// Runs a command as from a machine that reaches only the NATS server.
+    /// Runs a command as from a machine that reaches only the NATS server. [`answer_of_all_hosts`] says when it is repeated.
     pub(crate) fn cli(&self, args: &[&str]) -> String {
-        let url = self.nats.url();
-        let args: Vec<&str> = args.iter().copied().chain(["--nats", &url]).collect();
-        let output = weft(&args);
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "`weft {}`: {error}", args.join(" "));
-        String::from_utf8(output.stdout).unwrap()
+        let mut command = command();
+        command.args(args).args(["--nats", &self.nats.url()]);
+        stdout_of_success(args, answer_of_all_hosts(command.stdin(Stdio::null())))
     }
 
     /// The JSON output of such a command.
     pub(crate) fn json(&self, args: &[&str]) -> Value {
         serde_json::from_str(&self.cli(&[args, &["--output", "json"]].concat())).unwrap()
-    }
-
-    /// Like [`Lattice::cli`], for a command that asks all hosts. It is repeated while a host answers too late.
-    pub(crate) async fn cli_of_all(&self, args: &[&str]) -> String {
-        let url = self.nats.url();
-        let args: Vec<&str> = args.iter().copied().chain(["--nats", &url]).collect();
-        eventually("all hosts answer", async || {
-            let output = weft(&args);
-            let error = String::from_utf8_lossy(&output.stderr).into_owned();
-            if error.contains("does not answer, so its") {
-                return Err(error);
-            }
-            assert!(output.status.success(), "`weft {}`: {error}", args.join(" "));
-            when(String::from_utf8(output.stdout).unwrap(), |printed| {
-                let answer: Value = serde_json::from_str(printed).unwrap_or_default();
-                answer["unanswered"].as_array().is_none_or(Vec::is_empty)
-            })
-        })
-        .await
-    }
-
-    /// The JSON output of such a command.
-    pub(crate) async fn json_of_all(&self, args: &[&str]) -> Value {
-        let args = [args, &["--output", "json"]].concat();
-        serde_json::from_str(&self.cli_of_all(&args).await).unwrap()
     }
 
     /// Deploys the shop with its storefront on h1, its catalog and pricing on h2 and its orders on h3, and stocks it.
@@ -132,36 +100,48 @@ impl Lattice {
         self.settle().await;
     }
 
-    /// Waits until every host has applied the changes of the first one and has no condition.
+    /// Waits until every host has applied the changes of the first one, has no condition, and knows that the others serve.
     pub(crate) async fn settle(&self) {
         self.settle_with(0).await;
+        self.wait_until_joined().await;
     }
 
-    /// Like [`Lattice::settle`], but allows up to `conditions` conditions on each host, which the test has caused.
+    /// Waits until every host has applied the changes of the first one, and has at most `conditions` conditions, which the test has caused.
     pub(crate) async fn settle_with(&self, conditions: u64) {
-        let mut states = Vec::new();
-        for _ in 0..600 {
-            states.clear();
+        eventually("the hosts have settled", async || {
+            let mut states = Vec::new();
             for host in &self.hosts {
-                // A request costs far less than a process of `weft get hosts`.
-                let socket = host.data.path().join("admin.sock");
-                let answer = tokio::task::spawn_blocking(move || over_unix(&socket, "/v1/hosts"));
-                let answer: Value = serde_json::from_str(&answer.await.unwrap()).unwrap();
-                let mut all = answer["hosts"].as_array().unwrap().iter();
-                let own = all.find(|seen| seen["host"] == host.ready["host"]).unwrap();
-                states.push((
-                    own["applied_index"].as_u64().unwrap(),
-                    own["conditions"].as_u64().unwrap(),
-                ));
+                let all = hosts_of(host).await;
+                states.extend(all.into_iter().find(|seen| seen["host"] == host.ready["host"]));
             }
-            let is_settled = |state: &(u64, u64)| state.0 == states[0].0 && state.1 <= conditions;
-            if states.iter().all(is_settled) {
-                return;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+
+            when(states, |states| {
+                let is_settled = |state: &Value| {
+                    state["applied_index"] == states[0]["applied_index"]
+                        && state["conditions"].as_u64().unwrap() <= conditions
+                };
+                states.len() == self.hosts.len() && states.iter().all(is_settled)
+            })
+        })
+        .await;
+    }
+
+    /// A host is a member before it serves, and the others learn only from its next report that it does.
+    async fn wait_until_joined(&self) {
+        let is_ours = |seen: &&Value| self.hosts.iter().any(|host| host.ready["host"] == seen["host"]);
+
+        for host in &self.hosts {
+            eventually("a host sees that all hosts serve", async || {
+                when(hosts_of(host).await, |all| {
+                    let has_records = all.iter().any(|seen| seen["applied_index"] != 0);
+                    let serves = |seen: &Value| {
+                        seen["starting"] == false && (seen["applied_index"] != 0 || !has_records)
+                    };
+                    all.iter().filter(is_ours).all(serves)
+                })
+            })
+            .await;
         }
-        let logs: Vec<_> = self.hosts.iter().map(Weft::log).collect();
-        panic!("the hosts did not settle: {states:?}\n{}", logs.join("\n---\n"));
     }
 }
 
@@ -180,9 +160,11 @@ pub(crate) fn monitor(port: u16, path: &str) -> Value {
     serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap()
 }
 
+/// The hosts that `host` sees. A request costs far less than a process of `weft get hosts`.
 pub(crate) async fn hosts_of(host: &Weft) -> Vec<Value> {
-    let answer = host.cli(&["get", "hosts", "--output", "json"]).await;
-    let answer: Value = serde_json::from_str(&answer).unwrap();
+    let socket = host.data.path().join("admin.sock");
+    let answer = tokio::task::spawn_blocking(move || over_unix(&socket, "/v1/hosts"));
+    let answer: Value = serde_json::from_str(&answer.await.unwrap()).unwrap();
     answer["hosts"].as_array().unwrap().clone()
 }
 
@@ -255,13 +237,12 @@ routes:
 
 /// Waits until the conditions of a host contain all of `texts`, or none of them if `is_told` is false.
 pub(crate) async fn conditions(host: &Weft, texts: &[&str], is_told: bool) {
-    let mut told = String::new();
-    for _ in 0..300 {
-        told = over_unix(&host.data.path().join("admin.sock"), "/v1/conditions");
-        if texts.iter().all(|text| told.contains(text) == is_told) {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
-    panic!("{texts:?}: {told}\n{}", host.log());
+    let state = if is_told { "contain" } else { "lack" };
+    eventually(&format!("the conditions {state} {texts:?}"), async || {
+        let told = over_unix(&host.data.path().join("admin.sock"), "/v1/conditions");
+        when(told, |told| {
+            texts.iter().all(|text| told.contains(text) == is_told)
+        })
+    })
+    .await;
 }

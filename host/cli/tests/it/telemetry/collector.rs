@@ -1,6 +1,6 @@
 //! Export to the real OTLP receiver of the OpenTelemetry Collector.
 
-use weft_servers::{Collector, Nats, eventually};
+use weft_servers::{Collector, Nats, Signal, eventually};
 
 use crate::support::lattice::{Lattice, ORDER};
 use crate::support::{Weft, get};
@@ -45,7 +45,7 @@ async fn all_signals_arrive_over_both_protocols_with_and_without_gzip() {
             }
             // A host that stops exports all remaining items, and logs any failure.
             for mut host in lattice.hosts {
-                host.signal("-TERM");
+                host.signal(Signal::TERM);
                 assert!(host.wait().success());
                 assert!(!host.log().contains("failed to export"), "{}", host.log());
             }

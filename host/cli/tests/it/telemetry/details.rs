@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use weft_observability::test_collector::{CollectedSpan, SpanKind, TestCollector};
-use weft_servers::{Nats, Postgres, eventually, when};
+use weft_servers::{Nats, Postgres, Signal, eventually, when};
 
 use crate::calls::link_options::Work;
 use crate::lattice::controllers::fresh;
@@ -85,9 +85,7 @@ async fn values_stay_out(backend: &str, collector: &TestCollector) -> Vec<Collec
     let with_unknown_column = spans.last().unwrap();
     assert_eq!(with_unknown_column.name, "SELECT cards");
     assert_has(
-        &lattice
-            .cli_of_all(&["trace", &format!("{:032x}", with_unknown_column.trace_id)])
-            .await,
+        &lattice.cli(&["trace", &format!("{:032x}", with_unknown_column.trace_id)]),
         "SELECT cards",
     );
 
@@ -219,7 +217,7 @@ mod slow {
             let mut weft = Weft::up(&[app.path()], &[], &env, data);
             assert_eq!(weft.get("/kv/get?key=a").await.status, 200);
             tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
-            weft.signal("-TERM");
+            weft.signal(Signal::TERM);
             assert!(weft.wait().success());
             assert!(!weft.log().contains("deleted or replaced"), "{}", weft.log());
             data = weft.data.clone();

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
-use weft_servers::{eventually, when};
+use weft_servers::{Signal, eventually, when};
 
 use crate::lattice::controllers::fresh;
 use crate::operations::runbooks::page::Runbook;
@@ -103,11 +103,9 @@ async fn a_server_fails_if_the_actor_gives_up_by_its_own_timeout() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", silent.local_addr().unwrap());
     let host = Weft::start(&[REPORTING], &["--allow-http", &url]);
-    for _ in 0..3 {
-        assert_has(
-            host.send("POST", "/wait", format!("{url}/")).await.text(),
-            "timeout",
-        );
+    let requests = [(); 3].map(|()| host.send("POST", "/wait", format!("{url}/")));
+    for reply in futures::future::join_all(requests).await {
+        assert_has(reply.text(), "timeout");
     }
 
     assert_has(&only_problem(&host, "server").await.to_string(), "3 of 3");
@@ -193,7 +191,7 @@ mod slow {
             lattice.wait_for_members(3).await;
             tokio::time::sleep(Duration::from_secs(2)).await;
 
-            host.signal("-TERM");
+            host.signal(Signal::TERM);
             eventually("the host has stopped", async || {
                 let all = problems(&lattice.hosts[0]);
                 assert!(

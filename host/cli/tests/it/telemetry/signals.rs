@@ -84,7 +84,7 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
             "{other}"
         );
     }
-    let shown = lattice.cli_of_all(&["trace", TRACE]).await;
+    let shown = lattice.cli(&["trace", TRACE]);
     // The last line names the slowest step again, without indentation.
     assert_eq!(shown.matches("  load actor blog/web").count(), 3, "{shown}");
     // Steps may name the objects of any namespace, so a client of one namespace does not see them.
@@ -93,12 +93,9 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
         let shown = String::from_utf8(output.stdout).unwrap();
         assert!(!shown.contains("deploy") && !shown.contains("blog"), "{shown}");
     }
-    assert_has(
-        &lattice.cli_of_all(&["get", "traces", "--control"]).await,
-        "POST /v1/deploy",
-    );
+    assert_has(&lattice.cli(&["get", "traces", "--control"]), "POST /v1/deploy");
     assert_eq!(
-        lattice.json_of_all(&["get", "traces"]).await["traces"],
+        lattice.json(&["get", "traces"])["traces"],
         Value::Array(Vec::new())
     );
 }
@@ -171,7 +168,7 @@ mod slow {
             rows.map(|row| row["errors"].as_u64().unwrap()).sum()
         };
         let all_errors = async || {
-            let top = lattice.json_of_all(&["top"]).await;
+            let top = lattice.json(&["top"]);
             [
                 ("actors", "default/shop/storefront"),
                 ("actors", "default/shop/catalog"),
@@ -189,9 +186,9 @@ mod slow {
             assert_eq!(edge.get("/api/products").await.status, 503);
         }
         assert_eq!(all_errors().await, [5; 3]);
-        let failed = lattice.json_of_all(&["get", "traces", "--failed"]).await;
+        let failed = lattice.json(&["get", "traces", "--failed"]);
         let id = failed["traces"][0]["root_id"].as_str().unwrap();
-        let trace = lattice.cli_of_all(&["trace", id]).await;
+        let trace = lattice.cli(&["trace", id]);
         let causes: Vec<_> = trace.lines().filter(|line| line.starts_with("cause:")).collect();
         assert_eq!(causes.len(), 1, "{trace}");
         assert_has(

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
 use serde_json::json;
-use weft_servers::{eventually, when};
+use weft_servers::{Signal, eventually, when};
 
 use crate::support::lattice::{Lattice, calls_with};
 use crate::support::{Weft, assert_has};
@@ -70,11 +70,11 @@ mod slow {
             }
         };
         press("", "calls/callee");
-        host.signal("-STOP");
+        host.freeze();
         // The age is drawn again when it turns red.
         press("", "old");
         press("q", "");
         assert!(top.wait().unwrap().success());
-        host.signal("-CONT");
+        host.signal(Signal::CONT);
     }
 }

@@ -163,7 +163,7 @@ mod slow {
         assert_eq!(errors, [true, false, false, false, false, false, true, true]);
         assert_eq!(spans[7].attributes["error.type"], "memory");
         assert_has(
-            &lattice.cli_of_all(&["trace", &id[..8]]).await,
+            &lattice.cli(&["trace", &id[..8]]),
             "cause: shop/orders orders.place on h3",
         );
         eventually("the receiver has the lines of both hosts", async || {
@@ -215,7 +215,7 @@ mod slow {
             1,
             "{logs}"
         );
-        assert_has(&lattice.hosts[2].log(), id);
+        lattice.hosts[2].wait_for_log(id).await;
 
         let listed = async |filter: &[&str]| {
             let answer = from_all_hosts(&lattice, &[&["get", "traces"], filter].concat()).await;
@@ -240,10 +240,7 @@ mod slow {
         );
 
         // A query that is scoped to another namespace shows nothing of the trace.
-        assert_has(
-            &lattice.cli_of_all(&["trace", id, "--namespace", "default"]).await,
-            "h3",
-        );
+        assert_has(&lattice.cli(&["trace", id, "--namespace", "default"]), "h3");
         for args in [
             &["trace", id][..],
             &["get", "traces"],

@@ -13,20 +13,19 @@ use tokio::time::Instant;
 use weft_capabilities::Backoff;
 use weft_compose::{ActorName, HostName};
 use weft_lattice::envelope::Standing;
-use weft_lattice::timer::Timer;
 
 use crate::desired::Desired;
 use crate::mesh::{Participation, seconds_now};
 use crate::progress::PendingHosts;
 
 /// How long a host still serves an actor that now runs elsewhere: by then, the other hosts know that too.
-const OLD_PLACEMENT_GRACE: Timer = Timer::from_secs(3);
+const OLD_PLACEMENT_GRACE: Duration = Duration::from_secs(3);
 
 /// First pause before hosts are asked again; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(20);
 /// Longest pause. Fetching a component from far away takes seconds, and a host that can't run it is asked until it can. With its
 /// jitter, the pause must stay well below [`OLD_PLACEMENT_GRACE`], or a caller misses the move.
-const RETRY_MAX: Timer = Timer::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// Requests in one round. The rest is sent in the next.
 const ASKED_MAX: usize = 64;
@@ -58,7 +57,7 @@ impl PlacementTracker {
     pub(super) fn new() -> Self {
         Self {
             actors: BTreeMap::new(),
-            backoff: Backoff::new(RETRY_MIN, RETRY_MAX.get()),
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
             has_read_placements: false,
         }
     }
@@ -133,7 +132,7 @@ impl PlacementTracker {
         placed.is_some_and(|placed| {
             placed
                 .since
-                .is_none_or(|since| since.elapsed() < OLD_PLACEMENT_GRACE.get())
+                .is_none_or(|since| since.elapsed() < OLD_PLACEMENT_GRACE)
         })
     }
 
@@ -164,7 +163,7 @@ impl PlacementTracker {
             .iter()
             .filter_map(since)
             .min()
-            .map(|since| since + OLD_PLACEMENT_GRACE.get());
+            .map(|since| since + OLD_PLACEMENT_GRACE);
         let over = async {
             match until {
                 Some(until) => tokio::time::sleep_until(until).await,

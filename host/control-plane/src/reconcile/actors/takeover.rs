@@ -13,7 +13,6 @@ use weft_capabilities::Backoff;
 use weft_compose::placement::planner::{self, Compiled, Host, HostState};
 use weft_compose::{ActorRecord, HostName};
 use weft_lattice::control::Index;
-use weft_lattice::timer::Timer;
 use weft_runtime::artifact::Components;
 use weft_runtime::artifact::prepare::Needs;
 
@@ -24,7 +23,7 @@ use crate::progress::Progress;
 use crate::reconcile::Parts;
 
 /// How often the records and the hosts are checked for changes.
-const POLL_INTERVAL: Timer = Timer::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The first and the longest pause after a failure. A compilation that fails may have taken minutes.
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_hours(1);
@@ -63,7 +62,7 @@ impl Takeover {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         let mut retry_at = None;
         loop {
-            sleep(POLL_INTERVAL.get()).await;
+            sleep(POLL_INTERVAL).await;
             if retry_at.take_if(|at| *at <= Instant::now()).is_some() {
                 self.failed.clear();
                 prepared_for = None;

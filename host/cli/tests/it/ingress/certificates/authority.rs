@@ -27,6 +27,8 @@ const RENEWAL_INFORMATION: &str = "/renewal-information";
 pub(super) struct Script {
     /// The host that port 80 of every name leads to. Without one, connections are closed.
     pub(super) challenged: Option<SocketAddr>,
+    /// The number of connections to port 80 so far.
+    pub(super) connections: usize,
     pub(super) is_down: bool,
     /// The next request below this path gets a bare 404. The field is then cleared.
     pub(super) forgotten: Option<&'static str>,
@@ -95,6 +97,7 @@ impl Authority {
 async fn balance(listener: TcpListener, script: Arc<Mutex<Script>>) {
     let mut connections = JoinSet::new();
     while let Ok((mut client, _)) = listener.accept().await {
+        script.lock().connections += 1;
         let target = script.lock().challenged;
         connections.spawn(async move {
             let mut host = TcpStream::connect(target?).await.ok()?;

@@ -43,7 +43,7 @@ impl Server {
 
 #[tokio::test]
 async fn key_value_store_limits_value_sizes_key_counts_and_names() {
-    let arena = Arena::open().await;
+    let mut arena = Arena::open().await;
     // The larger value exceeds the guest's memory of 64 MiB; the store refuses the smaller one.
     assert_eq!(
         arena.problem("/kv-large?len=100000000").await,
@@ -59,8 +59,11 @@ async fn key_value_store_limits_value_sizes_key_counts_and_names() {
     );
     let reply = arena.attack("/kv-names").await;
     assert_eq!(reply.text(), "refused kept kept kept kept kept kept refused\n");
-    assert!(!arena.weft.log().contains('\u{1b}'), "an escape reached the log");
     arena.assert_peak_is_bounded();
+    assert!(
+        !arena.weft.final_log().contains('\u{1b}'),
+        "an escape reached the log"
+    );
 }
 
 #[tokio::test]

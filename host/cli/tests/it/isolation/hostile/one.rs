@@ -162,7 +162,7 @@ mod slow {
 
     #[tokio::test]
     async fn long_and_excessive_log_lines_are_cut_and_the_log_stays_readable() {
-        let arena = Arena::open().await;
+        let mut arena = Arena::open().await;
         let reply = arena.attack("/log-line").await;
         assert!(
             reply.status == 200 || reply.problem() == ended(500, "cpu"),
@@ -171,9 +171,9 @@ mod slow {
         );
         arena.weft.wait_for_log("log cut: this invocation").await;
         assert_eq!(arena.problem("/log-flood").await, ended(500, "cpu"));
-        let longest = arena.weft.log().lines().map(str::len).max().unwrap_or(0);
-        assert!(longest < 64 << 10, "a line of {longest} bytes");
         arena.assert_peak_is_bounded();
+        let longest = arena.weft.final_log().lines().map(str::len).max().unwrap_or(0);
+        assert!(longest < 64 << 10, "a line of {longest} bytes");
     }
 
     #[tokio::test]

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use weft_servers::{Nats, Process, Signal, eventually, when};
 
 use crate::support::apps::{Load, kv_app};
-use crate::support::{REAL_TIMERS, command, full, request, try_get, try_send};
+use crate::support::{command, full, request, try_get, try_send};
 
 /// A third server restarts all NATS servers, and a killed leader must first be replaced.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -113,9 +113,7 @@ impl Machine {
         let mut weft = command();
         weft.env("XDG_STATE_HOME", self.folder.path())
             .env("WEFT_NATS_SERVER", Nats::program());
-        weft.envs(REAL_TIMERS.iter().copied())
-            .current_dir(self.folder.path())
-            .stdin(Stdio::null());
+        weft.current_dir(self.folder.path()).stdin(Stdio::null());
         weft
     }
 

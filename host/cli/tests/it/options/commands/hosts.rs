@@ -18,11 +18,8 @@ async fn commands_select_a_lattice_and_one_of_its_hosts() {
 
     assert_eq!(lattice.hosts[1].get("/logging").await.status, 200);
     first.cli_until(&words("logs --host h2"), "level critical").await;
-    assert_has(
-        &lattice.cli_of_all(&words("logs --lattice blue")).await,
-        "level critical",
-    );
-    let of_first = lattice.cli_of_all(&words("logs --lattice blue --host h1")).await;
+    assert_has(&lattice.cli(&words("logs --lattice blue")), "level critical");
+    let of_first = lattice.cli(&words("logs --lattice blue --host h1"));
     assert!(!of_first.contains("level critical"), "{of_first}");
 
     let routes = |host: &str| {

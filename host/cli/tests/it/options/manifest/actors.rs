@@ -35,7 +35,7 @@ routes:
   - {{ actor: quiet, path: /quiet, stripPrefix: true }}
   - {{ actor: loud, path: /loud, stripPrefix: true }}"
     ));
-    let host = Weft::app(&file, &[]);
+    let mut host = Weft::app(&file, &[]);
 
     assert_eq!(host.send("POST", "/plain/count", "12345").await.status, 200);
     assert_eq!(host.send("POST", "/small/count", "1234").await.status, 200);
@@ -49,7 +49,7 @@ routes:
     assert_eq!(host.get("/loud/logging").await.status, 200);
     host.wait_for_log("a message of level critical").await;
     for line in host
-        .log()
+        .final_log()
         .lines()
         .filter(|line| line.contains("a message of level"))
     {

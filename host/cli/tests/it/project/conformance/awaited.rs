@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use tokio::sync::Barrier;
-use weft_servers::{Nats, eventually, when};
+use weft_servers::{eventually, when};
 
 use super::{call, manifest, start};
 use crate::isolation::restore::sum;
@@ -197,7 +197,7 @@ async fn handled_failure_rolls_a_release_back() {
 #[tokio::test]
 #[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
 async fn released_host_keeps_awaited_calls_out_of_its_lattice() {
-    let lattice = Lattice::on(Nats::start(""), 1, &[], crate::support::REAL_TIMERS).await;
+    let lattice = Lattice::of(1).await;
     let mut program = released_command(RELEASE_0_4);
     program.args(["host", "--nats", &lattice.nats.url(), "--name", "old"]);
     let _old = Weft::spawn(program, tempfile::tempdir().unwrap().into());

@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 use walkdir::WalkDir;
-use weft_servers::{Azure, Nats, Redis, S3, eventually};
+use weft_servers::{Azure, Nats, Redis, S3, Signal, eventually};
 
 use super::{APPS, Round, Workload, is_excepted};
 use crate::lattice::controllers::fresh;
@@ -285,7 +285,8 @@ impl Server {
             };
         }
         match self {
-            Self::Home => lattice.hosts[0].signal(if is_paused { "-STOP" } else { "-CONT" }),
+            Self::Home if is_paused => lattice.hosts[0].freeze(),
+            Self::Home => lattice.hosts[0].signal(Signal::CONT),
             Self::Lattice => set!(lattice.nats),
             Self::Redis(servers) => set!(servers[which % servers.len()]),
             Self::Sentinels { servers, sentinels } => {
