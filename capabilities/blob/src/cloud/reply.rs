@@ -87,7 +87,7 @@ pub(super) fn confirmed(body: &[u8], root: &str) -> Option<Bytes> {
     let has_root = loop {
         match reader.read_event().ok()? {
             Event::Start(element) | Event::Empty(element) => {
-                break element.local_name().as_ref() == root.as_bytes();
+                break element.local_name().as_ref() == root;
             }
             Event::Eof => break false,
             _ => {}
