@@ -50,7 +50,7 @@ fn authority_params(lattice: &str) -> Result<CertificateParams, Error> {
 }
 
 pub fn new_authority(lattice: &str) -> Result<Pem, Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     Ok(Pem {
         certificate: authority_params(lattice)?.self_signed(&key)?.pem(),
         key: key.serialize_pem(),
@@ -76,7 +76,7 @@ pub fn issue(
     params
         .extended_key_usages
         .extend((purpose == Purpose::NatsServer).then_some(ExtendedKeyUsagePurpose::ClientAuth));
-    let key = key.map_or_else(KeyPair::generate, Ok)?;
+    let key = key.map_or_else(|| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256), Ok)?;
     Ok(Pem {
         certificate: params.signed_by(&key, &issuer)?.pem(),
         key: key.serialize_pem(),

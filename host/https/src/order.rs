@@ -239,7 +239,8 @@ impl<'a> Attempt<'a> {
         }
 
         // All hosts have the root key of the account, whereas a newer one may not have reached them yet.
-        let pair = rcgen::KeyPair::generate().map_err(Error::certificate)?;
+        let pair =
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(Error::certificate)?;
         let key = self
             .host
             .keys

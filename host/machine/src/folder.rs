@@ -59,7 +59,7 @@ impl Keys {
             format: FORMAT,
             joins,
             seed: jwt::new_key(KeyPairType::User)?.seed()?,
-            tls: rcgen::KeyPair::generate()?.serialize_pem(),
+            tls: rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem(),
         })
     }
 

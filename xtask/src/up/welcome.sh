@@ -8,9 +8,6 @@ set -eu
 weft=$1
 data=$2
 
-# The host still writes after Ctrl-C, so this script ends only with its input.
-trap '' INT
-
 # The host's first line is `ready ADDRESS ...`, unless it has failed or was asked for another output.
 IFS= read -r line || exit 0
 printf '%s\n' "$line"
@@ -25,8 +22,8 @@ shop=${shop%% *}
 links=$(mktemp)
 "$weft" console --no-open --listen 127.0.0.1:0 --output text --data "$data" </dev/null >"$links" &
 console=$!
-trap 'kill "$console" 2>/dev/null; rm -f "$links"' EXIT
-trap exit HUP TERM
+trap 'kill "$console" 2>/dev/null || true; rm -f "$links"' EXIT
+trap exit HUP INT QUIT TERM
 
 tries=300
 while [ ! -s "$links" ] && [ "$((tries -= 1))" -gt 0 ] && kill -0 "$console" 2>/dev/null; do
@@ -43,4 +40,6 @@ Try this: press "Fill the shelves" in the shop, order something, and watch the c
 The console's link signs in one browser. Ctrl-C stops the shop and the console.
 
 TEXT
+
+# The input ends when the host has stopped.
 cat

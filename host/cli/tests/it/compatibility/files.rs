@@ -30,12 +30,12 @@ async fn variables_have_secrets_that_no_command_shows() {
         "env: { KEY: 'redis://:${secret:key}@db' }, args: [-v]",
         "",
     ));
-    let weft = serve_with_secret(&app, "app/key", "hidden").await;
+    let mut weft = serve_with_secret(&app, "app/key", "hidden").await;
     assert_eq!(
         ask(&weft, "/env", "").await,
         r#"[("KEY", "redis://:hidden@db")] ["web", "-v"]"#
     );
-    assert!(!(weft.cli(&["get", "actors", "--output", "json"]).await + &weft.log()).contains("hidden"));
+    assert!(!(weft.cli(&["get", "actors", "--output", "json"]).await + &weft.final_log()).contains("hidden"));
 }
 
 #[tokio::test]

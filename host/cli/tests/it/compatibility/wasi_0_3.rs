@@ -10,9 +10,13 @@ use crate::support::{AppFile, Weft, assert_has, get, guest, http1, request};
 
 #[tokio::test]
 async fn second_engine_is_made_for_the_first_such_component_and_after_a_restart() {
-    let weft = Weft::start(&[HELLO], &[]);
+    let mut weft = Weft::start(&[HELLO], &[]);
     weft.cli(&["delete", "app", HELLO]).await;
-    assert!(!weft.log().contains("engine for WASI 0.3"));
+    assert!(!weft.final_log().contains("engine for WASI 0.3"));
+
+    // The first engine is in use again when the second engine is made.
+    let weft = Weft::up(&[guest(HELLO)], &[], &[], weft.data.clone());
+    weft.cli(&["delete", "app", HELLO]).await;
     weft.cli(&["deploy", &AppFile::new(&service("", "")).arg()]).await;
     weft.wait_for_log("engine for WASI 0.3").await;
     let weft = Weft::up(&[], &[], &[], weft.stop());

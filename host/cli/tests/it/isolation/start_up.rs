@@ -101,15 +101,12 @@ async fn thousand_requests_share_one_start_up_and_nothing_else() {
     // The standard library uses the handle that it opened during the start-up.
     text(&weft, "/print").await;
     weft.wait_for_log("a line from a handler").await;
-    assert_eq!(
-        weft.log().matches("starting with ***").count(),
-        1,
-        "{}",
-        weft.log()
-    );
     assert_eq!(weft.metric(SAVED).await, Some(1.0));
     assert_eq!(weft.api("/v1/actors")["actors"][0]["start_up"], "once");
-    assert!(!weft.final_log().contains("differs from the memory"));
+
+    let log = weft.final_log();
+    assert_eq!(log.matches("starting with ***").count(), 1, "{log}");
+    assert!(!log.contains("differs from the memory"));
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ async fn secret_sent_over_nats_is_sealed_and_opened_only_by_hosts_with_the_root_
     let made = weft(&["secret", "key", "new", "--root-key", file, "--output", "json"]);
     let made: serde_json::Value = serde_json::from_slice(&made.stdout).unwrap();
     // The server logs every message.
-    let lattice = Lattice::of_with(2, "debug: true\ntrace: true", &["--root-key", file]).await;
+    let mut lattice = Lattice::of_with(2, "debug: true\ntrace: true", &["--root-key", file]).await;
     let url = lattice.nats.url();
     let put = put_by("safe/db-password", VALUE, &["--nats", &url]).await;
     assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
@@ -44,9 +44,6 @@ async fn secret_sent_over_nats_is_sealed_and_opened_only_by_hosts_with_the_root_
     )
     .await;
     assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
-    let log = lattice.nats.log();
-    assert!(log.contains("db-password"), "the messages were not written down");
-    assert!(!log.contains(VALUE), "the value passed the broker in clear");
 
     // A host rejects a value that is sealed to another lattice's key, because it could not open the value.
     let other = weft_secrets::Keyring::add(&folder.path().join("other.key")).unwrap();
@@ -55,6 +52,11 @@ async fn secret_sent_over_nats_is_sealed_and_opened_only_by_hosts_with_the_root_
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_eq!(refused.status.code(), Some(3), "{error}");
     assert!(error.contains("which is not among this host's"), "{error}");
+
+    lattice.nats.kill();
+    let log = lattice.nats.log();
+    assert!(log.contains("db-password"), "the messages were not written down");
+    assert!(!log.contains(VALUE), "the value passed the broker in clear");
 }
 
 #[test]

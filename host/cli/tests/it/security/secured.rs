@@ -224,7 +224,8 @@ mod slow {
             "6",
         );
         assert!(!lattice.admin(&["doctor"]).contains("weft lattice init"));
-        for server in &lattice.servers {
+        for server in &mut lattice.servers {
+            server.kill();
             assert!(!server.log().contains("Violation"), "{}", server.log());
         }
     }

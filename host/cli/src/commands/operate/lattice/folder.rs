@@ -421,7 +421,8 @@ impl LatticeFolder {
         // A server keeps its key, because the other servers may have pinned it.
         let key_of = |server: &Server| {
             let pem = fs::read_to_string(self.root.join(format!("nats/{}/key.pem", server.name())));
-            rcgen::KeyPair::from_pem(&pem.unwrap_or_default()).or_else(|_| rcgen::KeyPair::generate())
+            rcgen::KeyPair::from_pem(&pem.unwrap_or_default())
+                .or_else(|_| rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256))
         };
         let keys = servers
             .iter()

@@ -52,7 +52,12 @@ routes: [{{ actor: web, path: /team }}]",
     }
     plan(0);
 
-    let key = file.beside("signer.pub", rcgen::KeyPair::generate().unwrap().public_key_pem());
+    let key = file.beside(
+        "signer.pub",
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .unwrap()
+            .public_key_pem(),
+    );
     host.cli(&["policy", "allow", "team", "signer", key.to_str().unwrap()])
         .await;
     assert_has(&plan(3), "the component of web has no signature");
