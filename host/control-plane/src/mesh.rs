@@ -308,6 +308,17 @@ impl Mesh {
         self.controller()
     }
 
+    /// Whether a controller runs, but has not reported a store yet, and no host has records. That controller creates a store as soon
+    /// as it knows the other hosts.
+    fn awaits_first_store(&self) -> bool {
+        let members = self.members();
+        let has_records =
+            self.records().position().index.0 > 0 || members.iter().any(|member| member.details.applied > 0);
+        let is_controller = |member: &Member| member.host.controller && member.standing == Standing::Alive;
+
+        !has_records && self.controller().is_none() && members.iter().any(is_controller)
+    }
+
     /// Addresses the controller without knowing which host that is. `None` while this host is not connected.
     fn ask_controller(&self) -> Option<(Client, Targets)> {
         let joined = self.joined.load_full()?;
@@ -515,6 +526,11 @@ impl Mesh {
         }
         match controllers.next() {
             _ if self.is_new() => None,
+            Some(first) if self.awaits_first_store() => Some(format!(
+                "{} has not created the control store of this new lattice yet, so nothing can be changed: if that lasts, \
+                 read the conditions of that host",
+                first.host.name
+            )),
             Some(empty) => Some(format!(
                 "the control store of {} is empty: this host runs its actors from its copy of the control store, and \
                  nothing can be changed; run `weft controller restore` to restore the store from the newest copy \

@@ -130,7 +130,7 @@ impl<'a> Controllers<'a> {
             .store()
             .filter(|store| store.status().borrow().fault.is_none())
         else {
-            return self.mesh.wait_for_controller().await;
+            return self.controller_with_store().await;
         };
         let impaired = async {
             while !self.gives_way() {
@@ -149,6 +149,18 @@ impl<'a> Controllers<'a> {
         }
         let name = store.status().borrow().leader_name()?.parse().ok()?;
         Some(self.mesh.host(&name))
+    }
+
+    /// The controllers that have a store. In a new lattice, a controller is ready before its next report says so, and a change waits
+    /// for that report.
+    async fn controller_with_store(self) -> Option<Arc<HostGroup>> {
+        self.mesh.wait_for_controller().await;
+
+        let deadline = Instant::now() + LEADER_WAIT;
+        while self.mesh.awaits_first_store() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.mesh.controller()
     }
 
     /// Whether this controller's copy of the store cannot be written, so that its records fall behind.

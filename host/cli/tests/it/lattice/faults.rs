@@ -91,6 +91,30 @@ mod slow {
     }
 
     #[tokio::test]
+    async fn first_deploy_through_a_host_waits_until_the_controller_has_created_its_store() {
+        let nats = Nats::start("");
+        let host = Weft::host(&nats.url(), "h2", &[], Arc::new(tempfile::tempdir().unwrap()));
+        let url = nats.url();
+        let controller = tokio::task::spawn_blocking(move || {
+            Weft::host(
+                &url,
+                "h1",
+                &["--controller"],
+                Arc::new(tempfile::tempdir().unwrap()),
+            )
+        });
+
+        // A controller that finds other hosts waits for their reports before it creates a store.
+        eventually("the controller is a member", async || {
+            crate::support::lattice::hosts_of(&host).await.len() == 2
+        })
+        .await;
+        host.cli(&["deploy", &one("hello", HELLO).arg()]).await;
+
+        assert_eq!(controller.await.unwrap().get("/").await.status, 200);
+    }
+
+    #[tokio::test]
     async fn new_host_without_a_controller_reports_a_condition() {
         let nats = Nats::start("");
         let alone = Weft::host(&nats.url(), "h2", &[], Arc::new(tempfile::tempdir().unwrap()));
