@@ -57,7 +57,15 @@ impl Proxies {
             .replace("*.", ".");
         let is_named = !http.is_empty() || !https.is_empty();
         let is_used = is_named && exempt.split(',').all(|host| host != "*");
-        Self(is_used.then(|| Arc::new(Matcher::builder().http(http).https(https).no(exempt).build())))
+        Self(is_used.then(|| {
+            Arc::new(
+                Matcher::builder()
+                    .http(http)
+                    .https(https)
+                    .no(exempt)
+                    .build_lossy(),
+            )
+        }))
     }
 
     /// Returns the proxy for a target. Requests to this machine or its cloud metadata service bypass the proxy, because

@@ -271,7 +271,7 @@ impl Settings {
             .transpose()?;
         if tls {
             // The client uses the process-wide TLS provider. One that is already installed stays.
-            rustls::crypto::ring::default_provider().install_default().ok();
+            weft_tls::crypto_provider().install_default().ok();
         }
         let mut settings = Self {
             infos,

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::ResolvesClientCert;
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -19,6 +19,15 @@ use rustls::{ClientConfig, ConfigBuilder, RootCertStore, SignatureScheme, WantsV
 
 pub use self::verifier::Verify;
 use self::verifier::{Roots, Verifier};
+
+/// The algorithms of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but rustls's alternative is a large library in C"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// Why a client can't use TLS as configured.
 #[derive(Debug, thiserror::Error)]
@@ -173,7 +182,7 @@ pub fn reloading_config(
 }
 
 fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, TlsError> {
-    ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Configuration)
 }
@@ -181,7 +190,7 @@ fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, TlsError> {
 impl Identity {
     fn read(&self) -> Result<CertifiedKey, TlsError> {
         let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|_| TlsError::Key(self.key.clone()))?;
-        CertifiedKey::from_der(read_certificates(&self.certificate)?, key, &default_provider())
+        CertifiedKey::from_der(read_certificates(&self.certificate)?, key, &crypto_provider())
             .map_err(|error| unusable(&self.certificate, error))
     }
 

@@ -64,7 +64,7 @@ impl Verifier {
         Arc::new(Self {
             roots,
             verify,
-            algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms,
+            algorithms: crate::crypto_provider().signature_verification_algorithms,
         })
     }
 }

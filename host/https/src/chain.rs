@@ -22,7 +22,7 @@ pub(crate) fn request(name: &str, key: &PrivatePkcs8KeyDer<'_>) -> Result<Vec<u8
 pub(crate) fn with_key(chain: &str, key: PrivatePkcs8KeyDer<'static>) -> Result<CertifiedKey> {
     let certificates =
         CertificateDer::pem_slice_iter(chain.as_bytes()).map(|read| read.map_err(Error::certificate));
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = weft_tls::crypto_provider();
 
     CertifiedKey::from_der(certificates.collect::<Result<_>>()?, key.into(), &provider)
         .map_err(Error::certificate)

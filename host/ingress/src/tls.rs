@@ -16,7 +16,6 @@ use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -158,7 +157,7 @@ impl Certificates {
 
     /// Like [`Self::acceptor`], but offers only these protocols.
     pub fn acceptor_for(self: &Arc<Self>, protocols: &[&[u8]]) -> Result<TlsAcceptor, rustls::Error> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(weft_tls::crypto_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(self.clone());
@@ -350,7 +349,7 @@ fn read(files: &CertificateFiles) -> Result<Certificate, TlsError> {
         .ok_or_else(|| unusable("the file contains no certificate".to_owned()))?;
     let (names, expires) = names_and_expiry(own).map_err(unusable)?;
     let key =
-        CertifiedKey::from_der(chain, key, &ring::default_provider()).map_err(|source| TlsError::Key {
+        CertifiedKey::from_der(chain, key, &weft_tls::crypto_provider()).map_err(|source| TlsError::Key {
             key: files.key.clone(),
             certificate: files.certificate.clone(),
             source,

@@ -201,7 +201,10 @@ async fn receiver_with_a_private_certificate_gets_data_only_if_that_is_trusted()
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, own.cert.pem()).unwrap();
     let key = own.signing_key.serialize_der().try_into().unwrap();
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(weft_tls::crypto_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let mut config = config
         .with_single_cert(vec![own.cert.der().clone()], key)
         .unwrap();
@@ -435,11 +438,17 @@ mod kernel {
         let files = Certificate::for_name(folder.path(), Tinyproxy::TARGET);
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(weft_tls::read_certificates(&files.authority).unwrap());
-        let clients = rustls::server::WebPkiClientVerifier::builder(roots.into())
-            .build()
-            .unwrap();
+        let clients = rustls::server::WebPkiClientVerifier::builder_with_provider(
+            roots.into(),
+            weft_tls::crypto_provider().into(),
+        )
+        .build()
+        .unwrap();
         let key = rustls::pki_types::pem::PemObject::from_pem_file(&files.key).unwrap();
-        let config = rustls::ServerConfig::builder().with_client_cert_verifier(clients);
+        let config = rustls::ServerConfig::builder_with_provider(weft_tls::crypto_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_client_cert_verifier(clients);
         let mut config = config
             .with_single_cert(weft_tls::read_certificates(&files.certificate).unwrap(), key)
             .unwrap();

@@ -199,9 +199,7 @@ fn verify(chain: &[CertificateDer<'static>], authority: &str) -> Option<()> {
         .ok()?;
 
     let at = UnixTime::since_unix_epoch(Duration::from_secs(weft_tls::expiry(own)?));
-    let algorithms = rustls::crypto::ring::default_provider()
-        .signature_verification_algorithms
-        .all;
+    let algorithms = weft_tls::crypto_provider().signature_verification_algorithms.all;
     let own = ParsedCertificate::try_from(own).ok()?;
     verify_server_cert_signed_by_trust_anchor(&own, &roots, &[], at, algorithms).ok()
 }

@@ -40,7 +40,7 @@ pub(crate) fn acceptor(certificate: &str, ca: &str, key: &str) -> Result<TlsAcce
     let chain = vec![parse(certificate)?, parse(ca)?];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(Error::of_machine)?;
 
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(weft_tls::crypto_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .and_then(|config| config.with_no_client_auth().with_single_cert(chain, key));
     Ok(Arc::new(config.map_err(Error::of_machine)?).into())

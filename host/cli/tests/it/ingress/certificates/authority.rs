@@ -218,7 +218,9 @@ fn payload(signed: &[u8]) -> anyhow::Result<Value> {
 async fn forward(request: Request<Full<Bytes>>, pebble: &Pebble) -> anyhow::Result<Response<Bytes>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(&pebble.certificate.authority)?)?;
-    let settings = rustls::ClientConfig::builder()
+    let settings = rustls::ClientConfig::builder_with_provider(weft_tls::crypto_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
     let stream = TcpStream::connect(("127.0.0.1", pebble.port)).await?;
