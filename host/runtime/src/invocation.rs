@@ -711,16 +711,35 @@ fn since_start_ns(now: Instant) -> u64 {
 
 /// A future that charges its polls to an invocation's processor-time account, and runs them in the invocation's span.
 pub struct Metered<F> {
-    call: Arc<Invocation>,
+    /// Fields are dropped in their order, and this field must be dropped before `future`.
+    running: Running,
     future: F,
     nested: NestedCalls,
+}
+
+/// Notes an interruption before the guest is dropped. The guest's outgoing requests end on other threads, which would otherwise
+/// take the interruption for the guest's own timeout, and blame the server.
+struct Running {
+    call: Arc<Invocation>,
+    has_ended: bool,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            self.call.is_interrupted.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 impl<F> Metered<F> {
     /// Charges `future` to `call`.
     pub fn new(call: Arc<Invocation>, future: F) -> Self {
         Self {
-            call,
+            running: Running {
+                call,
+                has_ended: false,
+            },
             future,
             nested: NestedCalls::default(),
         }
@@ -734,15 +753,20 @@ impl<F: Future> Future for Metered<F> {
         // SAFETY: this is a pin projection, which requires that `future` never moves once `self` is pinned. The field
         // is private, and this is the only code that accesses it after construction. `Metered` has no `Drop` or `Unpin`
         // implementation of its own, and is not `repr(packed)`. The other fields are never treated as pinned.
-        let (call, future, nested) = unsafe {
+        let (Running { call, has_ended }, future, nested) = unsafe {
             let this = self.get_unchecked_mut();
-            (&this.call, Pin::new_unchecked(&mut this.future), &mut this.nested)
+            (
+                &mut this.running,
+                Pin::new_unchecked(&mut this.future),
+                &mut this.nested,
+            )
         };
         let _entered = call.span.enter();
         let _tape = call.active_tape().map(Tape::enter);
         call.cpu.start_poll();
         let polled = future.poll(cx);
-        nested.poll(&call.new_calls, polled.is_ready(), cx);
+        *has_ended = polled.is_ready();
+        nested.poll(&call.new_calls, *has_ended, cx);
         call.cpu.end_poll();
         polled
     }
