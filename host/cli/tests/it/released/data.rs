@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use weft_servers::eventually;
 
 use super::{read, releases};
 use crate::support::Weft;
@@ -86,6 +87,18 @@ async fn a_released_data_folder_is_opened_and_commands_return_the_same_values() 
         let weft = Weft::up(&[], &[], &[], folder(&release, "single"));
         assert_stored_data(&weft).await;
         assert_eq!(weft.get("/reader/password").await.text(), "string: hunter2");
+
+        // A call still counts as running for a moment after its response.
+        eventually("no call is running", async || {
+            let listed = weft.api("/v1/actors");
+            listed["actors"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .all(|actor| actor["running"] == 0)
+        })
+        .await;
+
         let answers: Value = serde_json::from_str(&read(&release, "answers.json")).unwrap();
         for (command, answer) in answers.as_object().unwrap() {
             let args: Vec<_> = command.split(' ').chain(["--output", "json"]).collect();
