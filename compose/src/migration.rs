@@ -32,8 +32,12 @@ pub const PAUSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The number of abandoned stores that an app remembers. They take a small part of the app's record.
 const ABANDONED_MAX: usize = 64;
+/// The most bytes that [`MigrationRecord::created`] may take in the record, which is limited to 64 KiB.
+pub const CREATED_LEN_MAX: usize = 56 << 10;
 /// The longest reason of a failure in bytes, so that the record of the move can still be written.
 const REASON_LEN_MAX: usize = 32 << 10;
+/// The room for a reason that remains beside the most created objects.
+const REASON_LEN_MIN: usize = 4 << 10;
 
 /// A backend and its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -220,7 +224,8 @@ impl MigrationRecord {
     /// The record of this move after it has failed.
     #[must_use]
     pub fn failed(&self, reason: &str) -> Self {
-        let reason = match reason.split_at(reason.floor_char_boundary(REASON_LEN_MAX)) {
+        let room = REASON_LEN_MIN + CREATED_LEN_MAX.saturating_sub(encode(&self.created).len());
+        let reason = match reason.split_at(reason.floor_char_boundary(room.min(REASON_LEN_MAX))) {
             (whole, "") => whole.to_owned(),
             (start, _) => format!("{start}… (`weft plan` lists all parts that would stay behind)"),
         };

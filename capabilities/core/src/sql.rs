@@ -27,7 +27,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use self::batch::{BatchResult, Statement};
-use self::changes::{Changes, LogId, LogRequest};
+use self::changes::{Changes, LogId, LogRequest, Unlogged};
 use self::replication::Replication;
 use self::schema::Script;
 use self::tables::SqlTables;
@@ -181,6 +181,17 @@ pub trait Sql: Send + Sync + 'static {
     fn change_log(&self, _id: LogId, _request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
         let what = "a log of changes".to_owned();
         Box::pin(std::future::ready(Err(SqlError::Denied { what })))
+    }
+
+    /// Counts the rows of a logged table while it is in use. Returns `None` if the log has [`changes::ENTRIES_MAX`] or more
+    /// entries of that table, or if the database cannot count.
+    fn count_unlogged(
+        &self,
+        _id: LogId,
+        _table: String,
+        _key: Vec<String>,
+    ) -> BoxFuture<'_, Result<Option<Unlogged>, SqlError>> {
+        Box::pin(std::future::ready(Ok(None)))
     }
 
     /// The interface for copying tables, if supported.

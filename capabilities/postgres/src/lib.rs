@@ -56,7 +56,7 @@ use futures::future::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_capabilities::sql::batch::{self, BatchError, BatchResult, Statement};
-use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest, Unlogged};
 use weft_capabilities::sql::consistency::{Consistency, DatabaseId};
 use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
 use weft_capabilities::sql::replication::{AnsweredBy, Replication};
@@ -491,6 +491,15 @@ impl Sql for PostgresSql {
 
     fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
         changes::perform(self, id, request).boxed()
+    }
+
+    fn count_unlogged(
+        &self,
+        id: LogId,
+        table: String,
+        key: Vec<String>,
+    ) -> BoxFuture<'_, Result<Option<Unlogged>, SqlError>> {
+        async move { changes::count(self, &id.name(), &table, &key).await }.boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -21,7 +21,12 @@ use crate::PostgresSql;
 const INHERITANCE: &str = "SELECT c.relname, p.relname
     FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid
     JOIN pg_catalog.pg_class p ON p.oid = i.inhparent JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-    WHERE n.nspname = current_schema() AND c.relkind IN ('r', 'p') ORDER BY i.inhseqno";
+    WHERE n.nspname = current_schema() AND c.relkind IN ('r', 'p') ORDER BY i.inhseqno, c.oid";
+
+/// The rows of the catalog that one statement returns. That many columns take less than half of a result.
+const PAGE_LEN: usize = 5_000;
+/// The most rows of one query. A move reads the catalog again while writes are paused.
+const ROWS_MAX: usize = 50_000;
 
 /// How often the fence checks whether the writers have ended.
 const FENCE_INTERVAL: Duration = Duration::from_millis(10);
@@ -78,6 +83,10 @@ struct Catalog(Box<dyn SqlTransaction>);
 impl Catalog {
     async fn open(database: &PostgresSql) -> Result<Self, SqlError> {
         let mut transaction = Sql::begin(database, None).await?;
+        // All pages of all queries must describe the same schema.
+        transaction
+            .execute("SET LOCAL transaction_isolation = 'repeatable read'", Vec::new())
+            .await?;
         // Every server reads an interval in a default or a constraint correctly if it is printed in this style.
         transaction
             .execute("SET LOCAL IntervalStyle = postgres", Vec::new())
@@ -91,12 +100,31 @@ impl Catalog {
         Ok(rows.into_iter().map(|row| Row(row.into_iter())).collect())
     }
 
-    async fn rows(&mut self, text: &str) -> Result<Vec<Row>, SqlError> {
-        let rows = self.0.query(text, Vec::new()).await?.rows;
-        Ok(rows.into_iter().map(|row| Row(row.into_iter())).collect())
+    /// Reads the rows of a query that ends with a complete `ORDER BY`.
+    async fn rows(&mut self, text: &str) -> Result<Vec<Row>, TablesError> {
+        let mut rows = Vec::new();
+        while rows.len() <= ROWS_MAX {
+            let query = format!("{text} LIMIT {PAGE_LEN} OFFSET {}", rows.len());
+            let page = match self.0.query(&query, Vec::new()).await {
+                Err(SqlError::TooLarge { .. }) => break,
+                page => page?.rows,
+            };
+
+            let is_last = page.len() < PAGE_LEN;
+            rows.extend(page.into_iter().map(|row| Row(row.into_iter())));
+            if is_last && rows.len() <= ROWS_MAX {
+                return Ok(rows);
+            }
+        }
+
+        Err(TablesError::Refused(format!(
+            "the schema is too large for a copy, which allows {ROWS_MAX} columns in all tables and partitions together, as many \
+             in their constraints and in their indexes, and definitions of 1 KiB on average: detach partitions that the app no \
+             longer needs, or stop writes, copy the database with pg_dump, and deploy without --copy"
+        )))
     }
 
-    async fn by_table(&mut self, text: &str) -> Result<ByTable, SqlError> {
+    async fn by_table(&mut self, text: &str) -> Result<ByTable, TablesError> {
         let mut all = HashMap::<_, Vec<_>>::new();
         for mut row in self.rows(text).await? {
             all.entry(row.text()).or_default().push(row);
@@ -104,7 +132,7 @@ impl Catalog {
         Ok(ByTable(all))
     }
 
-    async fn sequences(&mut self) -> Result<Sequences, SqlError> {
+    async fn sequences(&mut self) -> Result<Sequences, TablesError> {
         let mut sequences = Sequences::default();
         for mut row in self.rows(include_str!("tables/sequences.sql")).await? {
             let (name, table, column, is_identity) = (row.text(), row.maybe(), row.text(), row.truth());
@@ -138,7 +166,7 @@ impl Catalog {
         Ok(sequences)
     }
 
-    async fn enums(&mut self) -> Result<Vec<Enum>, SqlError> {
+    async fn enums(&mut self) -> Result<Vec<Enum>, TablesError> {
         let rows = self.rows(include_str!("tables/enums.sql")).await?;
         let of_row = |mut row: Row| {
             let name = row.text();
@@ -148,7 +176,7 @@ impl Catalog {
         Ok(rows.into_iter().map(of_row).collect())
     }
 
-    async fn schema(mut self) -> Result<Schema, SqlError> {
+    async fn schema(mut self) -> Result<Schema, TablesError> {
         let relations = self.rows(include_str!("tables/relations.sql")).await?;
         let mut parents = self.by_table(INHERITANCE).await?;
         let mut columns = self.by_table(include_str!("tables/columns.sql")).await?;
@@ -272,6 +300,7 @@ fn add_column(table: &mut Table, mut row: Row, sequences: &Sequences) -> Option<
         declared,
         base_type,
         not_null,
+        generation: expression.clone().filter(|_| !generation.is_empty()),
         default: expression.filter(|_| !auto_increment && generation.is_empty()),
         auto_increment,
         is_always_numbered: identity == "a",
@@ -415,7 +444,7 @@ impl SqlTables for PostgresSql {
     }
 
     fn schema(&self) -> BoxFuture<'_, Result<Schema, TablesError>> {
-        async move { Ok(Catalog::open(self).await?.schema().await?) }.boxed()
+        async move { Catalog::open(self).await?.schema().await }.boxed()
     }
 
     fn not_copied(&self) -> BoxFuture<'_, Result<Vec<NotCopied>, TablesError>> {
@@ -448,17 +477,29 @@ impl SqlTables for PostgresSql {
                 tokio::time::sleep(FENCE_INTERVAL).await;
 
                 let running = writers(self).await?;
-                awaited.retain(|writer| running.contains(writer));
+                awaited.retain(|(writer, _)| running.iter().any(|(other, _)| other == writer));
             }
             Ok(())
         }
         .boxed()
     }
+
+    fn writing_sessions(&self) -> BoxFuture<'_, Result<Vec<String>, SqlError>> {
+        async move {
+            Ok(writers(self)
+                .await?
+                .into_iter()
+                .map(|(_, session)| session)
+                .collect())
+        }
+        .boxed()
+    }
 }
 
-async fn writers(database: &PostgresSql) -> Result<Vec<String>, SqlError> {
+/// The id of each transaction that writes, and the name of its session.
+async fn writers(database: &PostgresSql) -> Result<Vec<(String, String)>, SqlError> {
     let mut rows = Catalog::read(database, include_str!("tables/writers.sql")).await?;
-    Ok(rows.iter_mut().map(Row::text).collect())
+    Ok(rows.iter_mut().map(|row| (row.text(), row.text())).collect())
 }
 
 /// The extensions, and the rows that users have stored in the tables of extensions.

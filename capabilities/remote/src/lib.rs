@@ -59,6 +59,8 @@ const BATCH: &str = "batch";
 /// The function by which the leader operates on the log of changes of another host's database. It takes the log's id, an
 /// optional table to add, and an optional receipt for a read. Without either, it removes the log.
 const CHANGE_LOG: &str = "change-log";
+/// The function by which the leader counts the rows that such a log does not name. It takes the log's id, a table and its key.
+const COUNT_UNLOGGED: &str = "count-unlogged";
 /// The function of [`BLOB_STORE`] by which a host keeps an idle read or write from ending. It takes the session's id.
 const KEEP: &str = "keep";
 /// The interfaces that [`Provided`] serves.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
 use weft_capabilities::sql::batch::{self, BatchResult, Statement};
-use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
+use weft_capabilities::sql::changes::{COUNT_TIME_MAX, Changes, LogId, LogRequest, Unlogged};
 use weft_capabilities::sql::check_statement;
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::tables::{calls, verb};
@@ -16,7 +16,7 @@ use weft_lattice::envelope::FailureKind;
 
 use crate::cbor::{Read, Write, decode, encode};
 use crate::remote::{Function, NoAnswer, Remote, Run};
-use crate::{BATCH, CHANGE_LOG, SQL, WITH_LAST_ROW};
+use crate::{BATCH, CHANGE_LOG, COUNT_UNLOGGED, SQL, WITH_LAST_ROW};
 
 /// How long a statement without a deadline may take: the limit of the backends.
 const CALL_MAX: Duration = Duration::from_secs(60);
@@ -278,6 +278,28 @@ impl Sql for RemoteSql {
                 versions,
                 receipt,
             })
+        }
+        .boxed()
+    }
+
+    fn count_unlogged(
+        &self,
+        id: LogId,
+        table: String,
+        key: Vec<String>,
+    ) -> BoxFuture<'_, Result<Option<Unlogged>, SqlError>> {
+        async move {
+            let run = self.run()?;
+            let within = Within::until(Some(Instant::now() + COUNT_TIME_MAX))?;
+
+            let args = (id.0, table, key);
+            let counted: Option<_> =
+                match call(&self.remote, &run, COUNT_UNLOGGED, within.deadline, &args).await {
+                    // A host of version 0.5 lacks the function.
+                    Err(NoAnswer::Failed(failure)) if failure.kind == FailureKind::NotFound => None,
+                    answer => answer.map_err(not_answered)??,
+                };
+            Ok(counted.map(|(rows, logged)| Unlogged { rows, logged }))
         }
         .boxed()
     }

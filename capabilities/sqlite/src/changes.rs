@@ -12,10 +12,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rusqlite::ffi;
-use weft_capabilities::sql::SqlValue;
 use weft_capabilities::sql::changes::{Changes, ENTRIES_MAX, LogId, LogRequest};
+use weft_capabilities::sql::{SqlError, SqlValue};
 
 use crate::connection::Connection;
+use crate::snapshot::Snapshot;
 
 /// The most memory of a log, which suffices for about 300,000 keys. A copy fetches the entries every second.
 const BYTES_MAX: usize = 32 << 20;
@@ -67,6 +68,24 @@ impl<'c> ChangeLog<'c> {
         let exists = self.log.lock().is_some();
         self.set_hook(exists);
         Ok(Changes::default())
+    }
+
+    /// Begins a snapshot of `table`, unless the log is gone or has too many entries of it.
+    pub(crate) fn snapshot(
+        &self,
+        id: LogId,
+        table: String,
+        key: Vec<String>,
+    ) -> Result<Option<Snapshot>, SqlError> {
+        let logged = self.log.lock().as_ref().filter(|log| log.id == id).map(|log| {
+            let entries = log.entries.iter().filter(|(name, _)| *name == table);
+            Vec::from_iter(entries.take(ENTRIES_MAX).map(|(_, key)| key.clone()))
+        });
+
+        logged
+            .filter(|logged| logged.len() < ENTRIES_MAX)
+            .map(|logged| Snapshot::begin(self.connection, table, key, logged))
+            .transpose()
     }
 
     fn add(&self, id: LogId, table: String, key: &[String]) -> rusqlite::Result<()> {

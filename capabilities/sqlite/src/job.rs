@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
+use weft_capabilities::sql::changes::{COUNT_TIME_MAX, Changes, LogId, LogRequest, Unlogged};
 use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{SqlError, SqlValue};
 
+use crate::snapshot::Snapshot;
 use crate::transaction::Transaction;
 
 /// The maximum number of statements that wait for a thread.
@@ -103,6 +104,9 @@ pub(crate) enum Task {
     Begin(Instant, Reply<Transaction>),
     Script(Box<Script>, Instant, Reply<()>),
     ChangeLog(LogId, LogRequest, Reply<Changes>),
+    /// Begins the snapshot of a table with these key columns.
+    Snapshot(LogId, String, Vec<String>, Reply<Option<Snapshot>>),
+    Count(Box<Snapshot>, Instant, Reply<Unlogged>),
 }
 
 /// The queue of one thread, or of several that do the same work.
@@ -142,6 +146,24 @@ impl Queue {
 
     pub(crate) async fn change_log(&self, id: LogId, request: LogRequest) -> Result<Changes, SqlError> {
         self.ask(0, deadline_of(None), |reply| Task::ChangeLog(id, request, reply))
+            .await
+    }
+
+    pub(crate) async fn snapshot(
+        &self,
+        id: LogId,
+        table: String,
+        key: Vec<String>,
+    ) -> Result<Option<Snapshot>, SqlError> {
+        self.ask(0, deadline_of(None), |reply| {
+            Task::Snapshot(id, table, key, reply)
+        })
+        .await
+    }
+
+    pub(crate) async fn count(&self, snapshot: Snapshot) -> Result<Unlogged, SqlError> {
+        let deadline = Instant::now() + COUNT_TIME_MAX;
+        self.ask(0, deadline, |reply| Task::Count(snapshot.into(), deadline, reply))
             .await
     }
 

@@ -26,6 +26,7 @@ mod job;
 mod readers;
 mod schema;
 mod script;
+mod snapshot;
 mod statement;
 mod tables;
 mod transaction;
@@ -39,7 +40,7 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest, Unlogged};
 use weft_capabilities::sql::execution::{Effect, deadline_of};
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::lexer::first_word;
@@ -208,6 +209,21 @@ impl Sql for Connections {
 
     fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
         self.writer.queue().change_log(id, request).boxed()
+    }
+
+    fn count_unlogged(
+        &self,
+        id: LogId,
+        table: String,
+        key: Vec<String>,
+    ) -> BoxFuture<'_, Result<Option<Unlogged>, SqlError>> {
+        async move {
+            let Some(snapshot) = self.writer.queue().snapshot(id, table, key).await? else {
+                return Ok(None);
+            };
+            self.readers.queue().count(snapshot).await.map(Some)
+        }
+        .boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

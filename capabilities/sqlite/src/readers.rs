@@ -232,10 +232,15 @@ fn serve(pool: &Pool, jobs: &Mutex<mpsc::Receiver<Job>>, writer: &Queue) {
         if !job.job_state.start() {
             continue;
         }
+        if let Task::Count(snapshot, deadline, reply) = job.task {
+            drop(reply.send(snapshot.count(deadline, job.job_state)));
+            continue;
+        }
+
         let Some(mut reader) = pool.take() else { return };
         let answer = match &job.task {
             Task::Call(call, _) => reader.run(call, &job, pool.schema.number()),
-            Task::Begin(..) | Task::Script(..) | Task::ChangeLog(..) => None,
+            _ => None,
         };
         pool.return_to_pool(reader);
         match (answer, job) {

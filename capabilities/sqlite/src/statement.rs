@@ -234,7 +234,7 @@ fn wrong_params(message: String) -> SqlError {
     SqlError::Syntax { message }
 }
 
-fn to_sqlite(value: &SqlValue) -> ToSqlOutput<'_> {
+pub(crate) fn to_sqlite(value: &SqlValue) -> ToSqlOutput<'_> {
     match value {
         SqlValue::Null => ToSqlOutput::Owned(Value::Null),
         SqlValue::Boolean(value) => ToSqlOutput::Owned(Value::Integer((*value).into())),

@@ -11,7 +11,7 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use weft_capabilities::sql::batch::{BatchResult, Statement};
-use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest, Unlogged};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::{
     Column, Dialect, Index, Kind, Reference, Schema, SqlTables, Table, TablesError, Unique, quoted, tokens,
@@ -74,6 +74,15 @@ impl<D: Sql> Sql for WithTables<D> {
 
     fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
         self.0.change_log(id, request)
+    }
+
+    fn count_unlogged(
+        &self,
+        id: LogId,
+        table: String,
+        key: Vec<String>,
+    ) -> BoxFuture<'_, Result<Option<Unlogged>, SqlError>> {
+        self.0.count_unlogged(id, table, key)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -93,6 +93,10 @@ fn serve(connection: &Connection, mut jobs: mpsc::Receiver<Job>, schema: &Schema
                 Task::ChangeLog(id, request, reply) => {
                     drop(reply.send(log.perform(id, request).map_err(error::of_statement)))
                 }
+                Task::Snapshot(id, table, key, reply) => drop(reply.send(log.snapshot(id, table, key))),
+                Task::Count(snapshot, deadline, reply) => {
+                    drop(reply.send(snapshot.count(deadline, job_state)))
+                }
                 Task::Begin(deadline, reply) => {
                     transaction::serve(connection, schema, deadline, reply, job_state)
                 }

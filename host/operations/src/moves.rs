@@ -13,9 +13,11 @@
 //!    record of the move is deleted. The leader then does the [`cleanup`] of both databases.
 //!
 //! A *pass* is one attempt from `Copying` on. A new pass begins if tracked writes may have been lost, or if the pause
-//! takes too long. A new leader knows nothing about the running pass and begins another, so a leader may be killed at any moment.
+//! takes too long. The third pause without a switch ends the move, and the error names its [`blockers`].
+//! A new leader knows nothing about the running pass and begins another, so a leader may be killed at any moment.
 
 mod begin;
+mod blockers;
 mod cleanup;
 mod data;
 mod error;
@@ -69,6 +71,8 @@ use self::writes::Stored;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a controller checks whether it has become the leader, which drives moves.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// By this time in a pause, each host that cannot stop its writes has a condition that says why.
+const BLOCKED_AFTER: Duration = Duration::from_secs(5);
 /// The pause after a failure. It doubles with each one, up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
@@ -227,7 +231,7 @@ impl Mover {
             drained: pass.drained || self.tracks_writes(name) && pass.watched.is_none(),
             refused: pass.refused.clone().or(beside_rollout),
             paused_too_long: record.step.pauses_writes()
-                && (pass.pause_ended || paused_since.elapsed() > PAUSE_TIMEOUT),
+                && (pass.pause_ended.is_some() || paused_since.elapsed() > PAUSE_TIMEOUT),
             companions: self.companions(record),
         };
         Ok(Observation {
@@ -252,6 +256,17 @@ impl Mover {
                 // Waits while writes are paused are too short to report.
                 self.reports
                     .set_waiting(name, (!record.step.pauses_writes()).then_some(reason));
+
+                let is_blocked = state
+                    .pass
+                    .paused_since
+                    .is_some_and(|since| since.elapsed() > BLOCKED_AFTER);
+                if is_blocked
+                    && record.step == Step::Holding
+                    && !std::mem::replace(&mut state.pass.has_asked_hosts, true)
+                {
+                    self.note_blockers(&seen.current, state).await;
+                }
                 let _ = timeout(POLL_INTERVAL, self.progress.changed()).await;
             }
             Action::Check => {
@@ -300,6 +315,14 @@ impl Mover {
         next: &MigrationRecord,
         state: &mut Move,
     ) -> Result<(), DriveError> {
+        if seen.current.record.step.pauses_writes() {
+            self.note_blockers(&seen.current, state).await;
+            state.count_failed_pause();
+            if state.pass.refused.is_some() {
+                return Ok(());
+            }
+        }
+
         if seen.current.record.step != Step::Checking {
             // Wait first, because the cause of the new pass may persist.
             sleep(BACKOFF_MIN).await;
@@ -380,12 +403,13 @@ impl Mover {
             ToString::to_string,
         );
         match timeout(time_left, drained).await {
-            Ok(Ok(())) => state.pass.drained = !state.pass.pause_ended,
+            Ok(Ok(())) => state.pass.drained = state.pass.pause_ended.is_none(),
             Ok(Err(error)) => {
                 if let Err(error) = state.note_failure(error) {
-                    self.reports
-                        .set_waiting(&record.provider, Some(error_chain(&error)));
-                    state.pass.pause_ended = true;
+                    let why = error_chain(&error);
+                    state.pass.pause_ended =
+                        Some(format!("the move could not switch within three pauses: {why}"));
+                    self.reports.set_waiting(&record.provider, Some(why));
                 }
             }
             Err(_) => state.note_timed_out_pause(),

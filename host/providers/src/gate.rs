@@ -22,11 +22,12 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, RwLockRea
 use tokio::time::timeout;
 
 use super::health::{BackendError, Health, StoreError};
+use super::statements::running::Running;
 
 /// The timeout of a paused write. It covers the longest pause, and is shorter than a request's deadline.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for running writes to end; new writes are paused meanwhile.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The most keys that are tracked: some tens of MB. If there are more, everything is copied again.
 const TRACKED_KEYS_MAX: usize = 200_000;
 /// The error text of a write that was paused for too long.
@@ -65,6 +66,8 @@ pub struct Gate<S: ?Sized, K> {
     pause: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
     is_tracking: AtomicBool,
     tracked_writes: Mutex<TrackedWrites<K>>,
+    /// The running statements of a database, while it is being moved.
+    pub(super) statements: Arc<Running>,
 }
 
 impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
@@ -77,6 +80,7 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
             pause: Mutex::default(),
             is_tracking: AtomicBool::new(false),
             tracked_writes: Mutex::new(TrackedWrites::default()),
+            statements: Arc::default(),
         })
     }
 
@@ -103,8 +107,13 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
             }
         };
         *self.tracked_writes.lock() = TrackedWrites::default();
-        self.is_tracking.store(true, Relaxed);
+        self.track_new_writes();
         true
+    }
+
+    /// Starts to track writes without waiting for running ones.
+    pub(super) fn track_new_writes(&self) {
+        self.is_tracking.store(true, Relaxed);
     }
 
     /// Whether a migration is tracking or pausing writes.

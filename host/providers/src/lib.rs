@@ -191,13 +191,25 @@ impl Gate {
     }
 
     /// Starts to track writes. When it returns, every untracked write has ended; `false` if they did not end in time.
-    /// Writes to databases are not tracked.
+    /// A database only lists its running statements.
     pub async fn track_writes(&self) -> bool {
         match self {
             Self::KeyValue(gate) => gate.track_writes().await,
             Self::BlobStore(gate) => gate.track_writes().await,
-            Self::Sql(_) => true,
+            Self::Sql(gate) => {
+                gate.track_new_writes();
+                true
+            }
         }
+    }
+
+    /// Describes the statements that have outlasted an attempt to [pause writes](Self::pause_writes).
+    pub fn long_statements(&self) -> Vec<String> {
+        let Self::Sql(gate) = self else {
+            return Vec::new();
+        };
+        let dialect = gate.store().tables().map(|tables| tables.dialect());
+        gate.statements.older_than(gate::DRAIN_TIMEOUT, dialect)
     }
 
     /// [`gate::Gate::pause_writes`].

@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tokio::sync::OwnedRwLockReadGuard;
+use tokio::sync::{OwnedRwLockReadGuard, RwLockReadGuard};
 use weft_capabilities::sql::batch::{self, BatchError, BatchResult, Statement};
-use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest, Unlogged};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::verb;
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
@@ -19,6 +19,7 @@ use super::custody::Access::{self, Reads, Writes};
 use super::gate::{self, PausedTooLong, WRITES_PAUSED};
 use super::health::BACKEND_FAILED;
 use super::reserve::Loan;
+use super::statements::running::Listed;
 
 /// Wraps a database.
 pub type Gate = gate::Gate<dyn Sql, ()>;
@@ -39,6 +40,19 @@ impl Guarded {
         }
     }
 
+    /// Waits while writes are paused. The statement counts as running until the result is dropped.
+    async fn begin_write(
+        &self,
+        statement: &str,
+    ) -> Result<(RwLockReadGuard<'_, ()>, Option<Listed>), SqlError> {
+        let running = self.0.begin_write().await.map_err(paused_too_long)?;
+        let listed = self
+            .0
+            .is_tracking()
+            .then(|| self.0.statements.add(statement, false));
+        Ok((running, listed))
+    }
+
     async fn run_query(
         &self,
         statement: &str,
@@ -51,7 +65,7 @@ impl Guarded {
         if !database.only_reads(statement) {
             drop(database);
             let room = Self::check_room(&self.0, statement)?;
-            running = Some((room, self.0.begin_write().await.map_err(paused_too_long)?));
+            running = Some((room, self.begin_write(statement).await?));
             // Get the database after the wait, because a migration may have replaced it.
             database = self.0.store();
         }
@@ -109,7 +123,7 @@ impl Sql for Guarded {
         async move {
             self.check_circuit()?;
             let _room = Self::check_room(&self.0, statement)?;
-            let _running = self.0.begin_write().await.map_err(paused_too_long)?;
+            let _running = self.begin_write(statement).await?;
             let database = self.0.store();
             self.0
                 .health
@@ -123,6 +137,7 @@ impl Sql for Guarded {
         async move {
             self.check_circuit()?;
             let running = self.0.begin_owned_write().await.map_err(paused_too_long)?;
+            let listed = self.0.is_tracking().then(|| self.0.statements.add("BEGIN", true));
             let database = self.0.store();
             let inner = self.0.health.serve(Reads, database.begin(deadline)).await?;
             let transaction = Transaction {
@@ -130,6 +145,7 @@ impl Sql for Guarded {
                 gate: self.0.clone(),
                 _database: database,
                 _running: running,
+                listed,
                 room: None,
             };
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
@@ -148,7 +164,8 @@ impl Sql for Guarded {
                     let loan = Self::check_room(&self.0, &statement.text).map_err(BatchError::at(index))?;
                     room = room.or(loan);
                 }
-                running = Some((room, self.0.begin_write().await.map_err(paused_too_long)?));
+                let first = statements.first().map_or("", |statement| &statement.text);
+                running = Some((room, self.begin_write(first).await?));
                 database = self.0.store();
             }
             let (access, mut statement) = (if running.is_some() { Writes } else { Reads }, None);
@@ -165,7 +182,7 @@ impl Sql for Guarded {
 
     fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
         async move {
-            let _running = self.0.begin_write().await.map_err(paused_too_long)?;
+            let _running = self.begin_write(&script.body).await?;
             let health = &self.0.health;
             // The script's own errors are for the operator, and say nothing about the backend's health.
             health.check_store(Writes, false).await?;
@@ -187,6 +204,15 @@ impl Sql for Guarded {
         async move { self.0.store().change_log(id, request).await }.boxed()
     }
 
+    fn count_unlogged(
+        &self,
+        id: LogId,
+        table: String,
+        key: Vec<String>,
+    ) -> BoxFuture<'_, Result<Option<Unlogged>, SqlError>> {
+        async move { self.0.store().count_unlogged(id, table, key).await }.boxed()
+    }
+
     fn close(&self) -> BoxFuture<'_, ()> {
         async move { self.0.store().close().await }.boxed()
     }
@@ -199,6 +225,7 @@ struct Transaction {
     /// Keeps the database open until the transaction has ended.
     _database: Arc<dyn Sql>,
     _running: OwnedRwLockReadGuard<()>,
+    listed: Option<Listed>,
     room: Option<Loan>,
 }
 
@@ -209,7 +236,7 @@ impl SqlTransaction for Transaction {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Rows, SqlError>> {
         async move {
-            self.check_room(statement)?;
+            self.admit(statement)?;
             self.gate
                 .health
                 .serve(Reads, self.inner.query(statement, params))
@@ -224,7 +251,7 @@ impl SqlTransaction for Transaction {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
-            self.check_room(statement)?;
+            self.admit(statement)?;
             self.gate
                 .health
                 .serve(Reads, self.inner.execute(statement, params))
@@ -239,7 +266,7 @@ impl SqlTransaction for Transaction {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
-            self.check_room(statement)?;
+            self.admit(statement)?;
             let executed = self.inner.execute_as_login(statement, params);
             self.gate.health.serve(Reads, executed).await
         }
@@ -256,7 +283,12 @@ impl SqlTransaction for Transaction {
 }
 
 impl Transaction {
-    fn check_room(&mut self, statement: &str) -> Result<(), SqlError> {
+    /// Notes the next statement, and checks that there is room for it.
+    fn admit(&mut self, statement: &str) -> Result<(), SqlError> {
+        if let Some(listed) = &self.listed {
+            listed.set_text(statement);
+        }
+
         let loan = Guarded::check_room(&self.gate, statement)?;
         self.room = self.room.take().or(loan);
         Ok(())
@@ -273,11 +305,12 @@ impl Transaction {
             gate,
             _database,
             _running,
+            listed,
             room,
         } = self;
         async move {
             let done = gate.health.serve(access, async move { end(inner).await }).await;
-            drop((_database, _running, room));
+            drop((_database, _running, listed, room));
             done
         }
         .boxed()

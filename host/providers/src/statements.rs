@@ -3,6 +3,7 @@
 pub mod batch;
 pub mod control;
 mod message;
+pub(crate) mod running;
 mod shape;
 
 use std::collections::HashMap;

@@ -3,10 +3,15 @@
 //! A log may name a row that has not changed. If it may have missed a change, it says so through a table's version or
 //! through an empty key. A read repeats its entries until they are acknowledged, so every request can be sent again.
 
+use std::time::Duration;
+
 use super::SqlValue;
 
 /// The most entries that one read returns. That many of Postgres's longest keys fit into a result.
 pub const ENTRIES_MAX: usize = 2_000;
+
+/// How long the count of a table's rows may take.
+pub const COUNT_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The identity of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,4 +53,13 @@ pub struct Changes {
     pub versions: Vec<(String, String)>,
     /// Identifies `entries` in the next read.
     pub receipt: String,
+}
+
+/// A logged table as one snapshot shows it.
+#[derive(Debug, Clone, Default)]
+pub struct Unlogged {
+    /// The number of rows whose keys are not among `logged`. No index takes part in finding them.
+    pub rows: u64,
+    /// The keys of the table's entries that are not acknowledged, in the form of [`Changes::entries`].
+    pub logged: Vec<Vec<SqlValue>>,
 }

@@ -135,6 +135,8 @@ pub struct Column {
     pub sequence: Option<String>,
     /// Whether it is a generated column.
     pub generated: bool,
+    /// The expression of a generated column of Postgres.
+    pub generation: Option<String>,
     /// How a column of SQLite stores its times. The schema does not say that, so a copy derives it from the rows.
     pub times: Times,
 }
@@ -307,6 +309,11 @@ pub trait SqlTables: Sql {
 
     /// Returns when all writing statements that began before this call have ended.
     fn fence(&self) -> BoxFuture<'_, Result<(), TablesError>>;
+
+    /// Names the sessions for which [`Self::fence`] would wait, if the database has sessions.
+    fn writing_sessions(&self) -> BoxFuture<'_, Result<Vec<String>, SqlError>> {
+        async { Ok(Vec::new()) }.boxed()
+    }
 
     /// Whether a table has no rows.
     fn is_empty<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<bool, TablesError>> {

@@ -12,7 +12,7 @@ use super::sessions::{BorrowError, BorrowGuard, Session};
 use super::{Called, Shared};
 use crate::cbor::encode;
 use crate::shape::IDLE;
-use crate::{BATCH, CHANGE_LOG, SQL, WITH_LAST_ROW};
+use crate::{BATCH, CHANGE_LOG, COUNT_UNLOGGED, SQL, WITH_LAST_ROW};
 
 /// A statement, its parameters, and its time limit in milliseconds.
 type Statement = (String, Vec<SqlValue>, Option<u64>);
@@ -64,6 +64,11 @@ async fn run_function(shared: &Shared, database: &dyn Sql, called: &Called<'_>) 
             };
             let done = database.change_log(LogId(id), request).await;
             encode(&(done.map(|changes| (changes.entries, changes.versions, changes.receipt)),))
+        }
+        COUNT_UNLOGGED => {
+            let (id, table, key) = called.args()?;
+            let done = database.count_unlogged(LogId(id), table, key).await;
+            encode(&(done.map(|counted| counted.map(|counted| (counted.rows, counted.logged))),))
         }
         "begin" => {
             let (id, within): (Bytes, Option<u64>) = called.args()?;

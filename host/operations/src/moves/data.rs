@@ -320,6 +320,17 @@ impl Mover {
             .is_none_or(|mesh| mesh.require(Feature::ChangeLogs).is_ok())
     }
 
+    /// Names the sessions that write to the old database, if it is one.
+    pub(super) async fn writing_sessions(&self, name: &ProviderName) -> Vec<String> {
+        let Ok(Stores::Tables(from, _)) = self.stores(name) else {
+            return Vec::new();
+        };
+        match from.tables() {
+            Some(tables) => tables.writing_sessions().await.unwrap_or_default(),
+            None => Vec::new(),
+        }
+    }
+
     /// Completes the copy and its comparison while writes are paused.
     pub(super) async fn drain(&self, record: &MigrationRecord, state: &mut Move) -> Result<(), DriveError> {
         let name = &record.provider;
@@ -336,7 +347,9 @@ impl Mover {
         // Wait for abandoned statements, which may still write. If the database is on another host, that host already
         // waited for them when it paused writes.
         if self.other_home(&record.from).is_none() {
+            pass.awaits_writers = true;
             databases.from.fence().await?;
+            pass.awaits_writers = false;
         }
         if pass.copies_file {
             return self.fetch_file(record, true).await;

@@ -35,6 +35,9 @@ impl DriveError {
     pub(super) fn refusal(&self) -> Option<String> {
         match self {
             Self::Refused(why) | Self::Tables(TablesError::Refused(why)) => Some(why.clone()),
+            Self::Tables(TablesError::Sql(SqlError::Denied { what })) => {
+                Some(format!("the old or the new database denies {what}"))
+            }
             Self::Keys(keys::CopyError::Store(_))
             | Self::Objects(objects::CopyError::Store { .. } | objects::CopyError::TooLong) => None,
             Self::Keys(_) | Self::Objects(_) => Some(error_chain(self)),

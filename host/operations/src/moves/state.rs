@@ -13,19 +13,22 @@ use super::hosts::Runs;
 use super::neighbours::Neighbours;
 use super::tables::{Leftovers, TableCopy};
 
-/// How many pauses may time out before the move fails. The limit is low, because each pause delays statements.
-const TIMED_OUT_PAUSES_MAX: u32 = 3;
-/// The reason that is reported when comparing the tables has timed out [`TIMED_OUT_PAUSES_MAX`] times.
+/// How many pauses may end without a switch before the move fails. The limit is low, because each pause delays the app.
+const PAUSES_MAX: u32 = 3;
+/// The reason for a pause that has ended before the hosts had stopped writing, or because hosts came or went.
+const NOT_PAUSED: &str = "the move could not switch within three pauses of 8 s. Repeat it with --replace when no long statement, \
+    transaction or write runs, and no host starts or stops";
+/// The reason for a pause in which comparing the tables has timed out.
 const TOO_LARGE: &str = "the move could not copy the last changes within three pauses of 8 s. `weft plan` names the large \
     tables that each pause must read in full, and what they lack. If it names none, repeat the move with --replace while the \
     app writes less and changes no schema";
-/// The reason that is reported when checking the keys of a Redis server has timed out [`TIMED_OUT_PAUSES_MAX`] times.
+/// The reason for a pause in which checking the keys of a Redis server has timed out.
 const TOO_MANY_KEYS: &str = "the Redis server has evicted keys, has restarted or does not answer INFO, and there \
     are too many keys to check while writes are paused: allow the provider's user to run INFO, give the server enough \
     memory, and set its maxmemory-policy to noeviction";
 /// How often a step may fail for another reason than an outage before the move fails.
 const FAILURES_MAX: u32 = 4;
-/// The reason that is reported when copying a file to another host has timed out [`TIMED_OUT_PAUSES_MAX`] times.
+/// The reason for a pause in which copying a file to another host has timed out.
 const FILE_TOO_LARGE: &str = "the move must compare the database file while SQL statements are paused, and the \
     file is too large to finish within the pause: stop writes, run `weft provider backup`, and then `weft provider \
     restore` with --to HOST and --force";
@@ -45,8 +48,10 @@ pub(super) struct Move {
     pub containers: HashSet<Container>,
     /// Hosts that shut down cleanly. The move does not wait for them, because the next pass copies their writes.
     pub left: BTreeSet<HostName>,
-    /// Pauses that were too short to compare everything.
-    timed_out_pauses: u32,
+    /// Pauses that have ended without a switch.
+    failed_pauses: u32,
+    /// The statements, sessions and hosts that those pauses have waited for.
+    pub blockers: BTreeSet<String>,
     /// Steps that a store has answered with an error.
     failures: u32,
     pub pass: Pass,
@@ -66,8 +71,14 @@ pub(super) struct Pass {
     /// Set if the new key-value store may lose keys.
     pub watched: Option<Watched>,
     pub paused_since: Option<Instant>,
-    /// Whether the pause has to end without a switch.
-    pub pause_ended: bool,
+    /// Why the pause has to end without a switch, if it has to.
+    pub pause_ended: Option<String>,
+    /// Whether the hosts were asked what keeps them from pausing.
+    pub has_asked_hosts: bool,
+    /// Whether the old database still has writers for which the pause waits.
+    pub awaits_writers: bool,
+    /// Whether the pause counts among the failed pauses.
+    is_counted: bool,
     /// Whether all data was compared while writes were paused.
     pub drained: bool,
     /// Says what was compared, and how the stores differ.
@@ -109,18 +120,34 @@ impl Move {
         Ok(())
     }
 
-    /// Notes that a pause was too short.
+    /// Notes that the pause was too short for the last changes.
     pub(super) fn note_timed_out_pause(&mut self) {
-        self.pass.pause_ended = true;
-        self.timed_out_pauses += 1;
-
         let reason = match self.tables.conflict() {
+            _ if self.pass.awaits_writers => NOT_PAUSED,
             _ if self.pass.watched.is_some() => TOO_MANY_KEYS,
             _ if self.pass.copies_file => FILE_TOO_LARGE,
             Some(conflict) => conflict,
             None => TOO_LARGE,
         };
-        self.pass.refused = (self.timed_out_pauses >= TIMED_OUT_PAUSES_MAX).then(|| reason.to_owned());
+        self.pass.pause_ended = Some(reason.to_owned());
+    }
+
+    /// Counts a pause that ends without a switch, for whatever reason. After the last one, the pass gets the refusal.
+    pub(super) fn count_failed_pause(&mut self) {
+        if std::mem::replace(&mut self.pass.is_counted, true) {
+            return;
+        }
+        self.failed_pauses += 1;
+        if self.failed_pauses < PAUSES_MAX {
+            return;
+        }
+
+        let mut reason = self.pass.pause_ended.as_deref().unwrap_or(NOT_PAUSED).to_owned();
+        if !self.blockers.is_empty() {
+            let blockers: Vec<_> = self.blockers.iter().map(String::as_str).collect();
+            reason += &format!(". This was in the way: {}", blockers.join("; "));
+        }
+        self.pass.refused = Some(reason);
     }
 }
 

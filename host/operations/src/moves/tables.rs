@@ -11,6 +11,7 @@
 mod arrays;
 mod clock;
 mod comparison;
+mod counts;
 mod creation;
 mod database;
 mod deletion;
@@ -25,11 +26,13 @@ mod names;
 mod overlap;
 mod preview;
 mod references;
+mod rehearsal;
 mod rounds;
 mod rows;
 mod scan;
 mod sequences;
 mod server;
+mod settings;
 mod switches;
 mod target;
 #[cfg(test)]
@@ -59,6 +62,7 @@ use self::rows::{Steps, TableRows, file_error};
 use self::sequences::Numbered;
 pub(super) use self::target::{Databases, Included, first_with_rows, in_use};
 use self::transfer::Transfer;
+use self::values::Meaning;
 use crate::copy::keys::Copied;
 
 /// The longest list in one line of a report, in bytes. Each line becomes an event, and a longer event would be cut.
@@ -270,6 +274,7 @@ impl TableCopy {
             existing
                 .flat_map(|(old, new)| lacking::lacking(old, new))
                 .collect(),
+            &transfers,
         );
 
         let mut before = std::mem::take(&mut self.tables);
@@ -311,11 +316,10 @@ impl TableCopy {
     /// Says what has been compared, and how the databases differ.
     pub(super) fn report(&self) -> Vec<String> {
         let rows: u64 = self.tables.iter().map(|table| table.count).sum();
-        let columns: usize = self
-            .tables
-            .iter()
-            .map(|table| table.transfer.from.columns.len())
-            .sum();
+        let meanings = self.tables.iter().flat_map(|table| &table.transfer.meanings);
+        let columns = meanings
+            .filter(|meaning| **meaning != Meaning::Recomputed)
+            .count();
         let mut compared = format!(
             "read back and compared {} with {} in {}",
             counted(rows, "row"),
@@ -334,8 +338,17 @@ pub(super) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn notes(creation: &Creation, lacking: Vec<String>) -> Vec<String> {
+fn notes(creation: &Creation, lacking: Vec<String>, transfers: &[Transfer]) -> Vec<String> {
+    let recomputed = transfers.iter().flat_map(|transfer| {
+        let columns = transfer.from.columns.iter().zip(&transfer.meanings);
+        let recomputed = columns.filter(|(_, meaning)| **meaning == Meaning::Recomputed);
+        recomputed.map(|(column, _)| format!("{}.{}", transfer.from.table, column.name))
+    });
     let lists = [
+        (
+            "these columns were generated again by the same expressions, and were not compared",
+            recomputed.collect(),
+        ),
         (
             "the rows or other data of these parts were left behind",
             creation.data_left_behind.clone(),

@@ -78,6 +78,15 @@ pub(super) fn is_moving(desired: &Desired, name: &ProviderName) -> bool {
         .is_some_and(|migration| migration.is_active())
 }
 
+/// The reason why the writes that pass `gate` could not be paused.
+pub(super) fn writes_running(gate: &Gate) -> String {
+    let reason = "some writes to the old backend have not finished yet";
+    match gate.long_statements().join(", ") {
+        statements if statements.is_empty() => reason.to_owned(),
+        statements => format!("{reason}: {statements}"),
+    }
+}
+
 /// Waits for abandoned statements, because they may still write. Only the host with the database can do that while its
 /// writes are paused.
 async fn end_orphans(database: &dyn Sql) -> Result<(), String> {
@@ -181,7 +190,7 @@ impl OpenStores {
             return Err(UNSUPPORTED.to_owned());
         };
 
-        let writes_running = || "some writes to the old backend have not finished yet".to_owned();
+        let writes_running = || writes_running(gate);
         let writes_here = !provider.is_remote();
         match record.step {
             Step::Failed => {}

@@ -51,6 +51,17 @@ impl Transfer {
         converted.collect()
     }
 
+    /// Converts keys of the old table. A key that cannot be converted is left out, because it has not been written.
+    pub(super) fn converted_keys(&self, to: &Database<'_>, keys: &[Vec<SqlValue>]) -> Vec<Vec<SqlValue>> {
+        let converted = keys.iter().filter_map(|key| {
+            let parts = self.to.key.iter().zip(key);
+            parts
+                .map(|(at, value)| self.converted(to, *at, value).ok())
+                .collect()
+        });
+        converted.collect()
+    }
+
     /// The bytes that are equal for two keys exactly if the keys mean the same.
     pub(super) fn identity(&self, values: &[SqlValue]) -> Vec<u8> {
         self.canonical(self.to.key.iter().copied(), values)

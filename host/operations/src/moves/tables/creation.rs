@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use weft_capabilities::sql::tables::{Dialect, Kind, Schema, Table, quoted};
 
 use super::names::Dialects;
-use super::translation::{Translator, add_statements, references};
+use super::translation::{Translator, add_statements, check_lengths, references};
 
 /// The advice for a schema that can't be created automatically.
 pub(super) const BY_HAND: &str =
@@ -80,6 +80,12 @@ pub(crate) struct Creation {
 }
 
 impl Creation {
+    /// Whether the copy creates the object of this kind and name.
+    pub(super) fn has(&self, kind: &str, name: &str) -> bool {
+        let id = id(kind, name);
+        self.objects.iter().any(|object| object.id == id)
+    }
+
     /// Whether nothing stays behind.
     pub(crate) fn is_complete(&self) -> bool {
         self.left_behind.is_empty() && self.data_left_behind.is_empty()
@@ -126,6 +132,8 @@ format!("the current content of the new database's full-text index {} (add --lea
         .iter()
         .filter(|table| !table.is_virtual && dialects.table(table, &to.tables).is_none());
     let missing: Vec<_> = missing.collect();
+    check_lengths(&missing, dialects)?;
+
     plan_types_and_sequences(from, to, &missing, &mut creation);
     plan_numbering(from, to, dialects, &mut creation);
     let tables = if dialects.are_one() {

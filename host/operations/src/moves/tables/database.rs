@@ -1,5 +1,8 @@
 //! The statements with which a copy reads and writes rows, in both dialects.
 
+use std::time::Instant;
+
+use weft_capabilities::sql::changes::COUNT_TIME_MAX;
 use weft_capabilities::sql::jobs::SHORT_LIVED_PLAN;
 use weft_capabilities::sql::tables::{Column, Dialect, Kind, SqlTables, TablesError, listed, quoted};
 use weft_capabilities::sql::{RESULT_BYTES_MAX, SqlError, SqlValue};
@@ -13,6 +16,8 @@ use super::transfer::Transfer;
 pub(super) const PARAMS_LEN: usize = 4_000;
 /// The maximum number of bytes of the condition that selects rows by their keys.
 const CONDITION_LEN: usize = 24 << 10;
+/// The most tables that one statement locks. Their names stay below the limit for statements.
+const LOCKED_AT_ONCE: usize = 400;
 /// How many blocks of a Postgres table without a key are searched for the next page. The server sorts all their rows.
 const BLOCKS_AHEAD: u64 = 16;
 
@@ -43,6 +48,13 @@ impl Selection {
             key: (0..self.key.len()).collect(),
             only: self.only.clone(),
         }
+    }
+
+    /// The positions of the columns that the database does not compute.
+    fn written(&self) -> Vec<usize> {
+        (0..self.columns.len())
+            .filter(|at| !self.columns[*at].generated)
+            .collect()
     }
 
     pub(super) fn key_of(&self, values: &[SqlValue]) -> Vec<SqlValue> {
@@ -192,12 +204,17 @@ impl<'d> Database<'d> {
             .iter()
             .map(|transfer| transfer.to.table.clone())
             .collect();
-        let mut fence = self.sql.begin(None).await?;
-        if self.dialect == Dialect::Postgres && !tables.is_empty() {
-            let lock = format!("LOCK TABLE {} IN SHARE MODE", listed(&tables));
-            fence.execute(&lock, Vec::new()).await?;
+        if self.dialect == Dialect::Sqlite {
+            return self.sql.begin(None).await?.rollback().await;
         }
-        fence.rollback().await
+
+        for tables in tables.chunks(LOCKED_AT_ONCE) {
+            let mut fence = self.sql.begin(None).await?;
+            let lock = format!("LOCK TABLE {} IN SHARE MODE", listed(tables));
+            fence.execute(&lock, Vec::new()).await?;
+            fence.rollback().await?;
+        }
+        Ok(())
     }
 
     /// The first value of a result, if it is an integer.
@@ -211,17 +228,44 @@ impl<'d> Database<'d> {
     }
 
     /// Counts the rows, and stops at `limit`.
-    pub(super) async fn count(&self, of: &Selection, limit: Option<u64>) -> Result<u64, SqlError> {
+    pub(super) async fn count_up_to(&self, of: &Selection, limit: u64) -> Result<u64, SqlError> {
         let mut params = self.params();
-        let mut rows = format!("{} WHERE {}", self.table(of), selected(of, &mut params));
-        if let Some(limit) = limit {
-            rows = format!("(SELECT 1 FROM {rows} LIMIT {limit}) AS first_rows");
-        }
+        let query = format!(
+            "SELECT count(*) FROM (SELECT 1 FROM {} WHERE {} LIMIT {limit}) AS first_rows",
+            self.table(of),
+            selected(of, &mut params)
+        );
 
-        let count = self
-            .number(&format!("SELECT count(*) FROM {rows}"), params.values)
-            .await?;
+        let count = self.number(&query, params.values).await?;
         Ok(count.unwrap_or_default().unsigned_abs())
+    }
+
+    /// Counts all rows. A whole table is counted without an index, because an index can be damaged.
+    pub(super) async fn count(&self, of: &Selection) -> Result<u64, SqlError> {
+        let mut params = self.params();
+        let access = match self.dialect {
+            _ if of.only.is_some() => format!("WHERE {}", selected(of, &mut params)),
+            Dialect::Sqlite => "NOT INDEXED".to_owned(),
+            Dialect::Postgres => "TABLESAMPLE SYSTEM (100)".to_owned(),
+        };
+        let query = format!("SELECT count(*) FROM {} {access}", self.table(of));
+
+        let deadline = Some(Instant::now() + COUNT_TIME_MAX);
+        let found = match self.sql.query(&query, params.values.clone(), deadline).await {
+            // The server's own limit has ended the statement. Only a transaction can raise that limit.
+            Err(SqlError::DeadlineExceeded) if self.dialect == Dialect::Postgres => {
+                let mut long = self.sql.begin(deadline).await?;
+                let timeout = format!("SET LOCAL statement_timeout = {}", COUNT_TIME_MAX.as_millis());
+                long.execute(&timeout, Vec::new()).await?;
+                long.query(&query, params.values).await?
+            }
+            found => found?,
+        };
+
+        Ok(match found.rows.concat()[..] {
+            [SqlValue::Integer(count)] => count.unsigned_abs(),
+            _ => 0,
+        })
     }
 
     /// Reads up to `limit` rows of a range. It lowers `limit` if they do not fit into a result, and else raises it again up
@@ -317,13 +361,23 @@ impl<'d> Database<'d> {
         rows: &[&[SqlValue]],
     ) -> Result<Vec<Vec<SqlValue>>, TablesError> {
         let to = &transfer.to;
-        let written: Vec<_> = (0..to.columns.len())
-            .filter(|at| !to.columns[*at].generated)
-            .collect();
+        let mut params = self.params();
+        let source = params.rows(to, &to.written(), rows);
+
+        let stored = self.change(to, &self.insert(transfer, &source), params).await?;
+        stored
+            .into_iter()
+            .map(|values| self.decoded(to, values))
+            .collect()
+    }
+
+    /// The statement that writes the rows of the query `source`.
+    fn insert(&self, transfer: &Transfer, source: &str) -> String {
+        let to = &transfer.to;
+        let written = to.written();
         let name = |at: &usize| quoted(&to.columns[*at].name);
         let names = |positions: &[usize]| positions.iter().map(name).collect::<Vec<_>>().join(", ");
-        let mut params = self.params();
-        let source = params.rows(to, &written, rows);
+
         let updated = written
             .iter()
             .filter(|at| !to.key.contains(at) && !transfer.pinned.contains(at));
@@ -346,13 +400,38 @@ impl<'d> Database<'d> {
         } else {
             ""
         };
-        let statement = format!(
+        format!(
             "INSERT INTO {} ({}){overriding} {source} {end}",
             quoted(&to.table),
             names(&written)
-        );
-        let stored = self.change(to, &statement, params).await?.into_iter();
-        stored.map(|values| self.decoded(to, values)).collect()
+        )
+    }
+
+    /// Runs the statement that reads rows, without reading any.
+    pub(super) async fn try_reading(&self, of: &Selection) -> Result<(), TablesError> {
+        self.select(of, "1 = 0", self.params()).await.map(drop)
+    }
+
+    /// Runs the statements that change the new table without changing a row, and rolls them back.
+    pub(super) async fn try_changing(&self, transfer: &Transfer, deletes: bool) -> Result<(), SqlError> {
+        let to = &transfer.to;
+        let names: Vec<_> = to
+            .written()
+            .iter()
+            .map(|at| to.columns[*at].name.clone())
+            .collect();
+        let no_rows = format!("FROM {} WHERE 1 = 0", self.table(to));
+        let insert = self.insert(transfer, &format!("SELECT {} {no_rows}", listed(&names)));
+        let delete = format!("DELETE {no_rows}");
+
+        let mut trial = self.sql.begin(None).await?;
+        for statement in self.switches.off(&to.table).chain([insert.as_str()]) {
+            trial.execute(statement, Vec::new()).await?;
+        }
+        if deletes {
+            trial.execute(&delete, Vec::new()).await?;
+        }
+        trial.rollback().await
     }
 
     /// Returns the keys of up to `limit` rows of `referrer` that refer to the rows with `keys`. The keys must [fit into one

@@ -59,7 +59,7 @@ impl Steps<'_> {
     pub(super) async fn delete(&self, table: &mut TableRows, mode: IfReferenced) -> Result<(), TablesError> {
         table.has_unknown_rows |= table.is_suspect && !table.has_key();
         if table.has_unknown_rows {
-            if self.to.count(&table.transfer.to, Some(1)).await? == 0 {
+            if self.to.count_up_to(&table.transfer.to, 1).await? == 0 {
                 table.cleared(self.file)?;
             } else if table.has_key() {
                 table.ledger.doubt(self.file, false).map_err(file_error)?;
@@ -72,14 +72,7 @@ impl Steps<'_> {
 
         let mut next = 0;
         while let Some(Entries { slots, keys }) = self.entries(table, State::GONE, &mut next)? {
-            // A key that cannot be converted has not been written.
-            let converted = keys.iter().filter_map(|key| {
-                let parts = table.transfer.to.key.iter().zip(key);
-                parts
-                    .map(|(at, value)| table.transfer.converted(self.to, *at, value).ok())
-                    .collect()
-            });
-            let keys: Keys = converted.collect();
+            let keys = table.transfer.converted_keys(self.to, &keys);
             if self.delete_keys(table, &keys, mode).await? {
                 self.mark(table, &slots, State::DELETED)?;
             }

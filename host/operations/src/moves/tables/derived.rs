@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use weft_capabilities::sql::schema::Script;
-use weft_capabilities::sql::tables::{Dialect, SqlTables, TablesError, quoted};
+use weft_capabilities::sql::tables::{Dialect, Schema, SqlTables, TablesError, quoted};
 use weft_capabilities::sql::{SqlError, SqlValue};
 
+use super::rehearsal::unless_denied;
 use super::target::Databases;
 
 /// How long the refresh of one view may take.
@@ -39,13 +40,12 @@ pub(super) async fn analyze(database: &dyn SqlTables, table: &str) -> Result<(),
 }
 
 impl Databases<'_> {
-    /// Refreshes the materialized views that the old database has too, or that read a copied table.
-    pub(crate) async fn refresh_views(self) -> Result<(), TablesError> {
-        if self.to.dialect() == Dialect::Sqlite {
-            return Ok(());
+    /// The materialized views of the new database that the old database has too, or that read a copied table.
+    async fn views_to_refresh(self, old: &Schema, new: &Schema) -> Result<Vec<String>, SqlError> {
+        if new.dialect == Dialect::Sqlite {
+            return Ok(Vec::new());
         }
 
-        let (old, new) = self.schemas().await?;
         let tables = old
             .tables
             .iter()
@@ -57,8 +57,36 @@ impl Databases<'_> {
             .collect();
         let names = SqlValue::Text(serde_json::Value::from(names).to_string());
 
-        for view in self.to.query(VIEWS, vec![names], None).await?.rows.concat() {
-            let SqlValue::Text(view) = view else { continue };
+        let views = self.to.query(VIEWS, vec![names], None).await?.rows.concat();
+        let views = views.into_iter().filter_map(|view| match view {
+            SqlValue::Text(view) => Some(view),
+            _ => None,
+        });
+        Ok(views.collect())
+    }
+
+    /// Checks that the provider's user may refresh the materialized views.
+    pub(super) async fn try_refreshing_views(self, old: &Schema, new: &Schema) -> Result<(), TablesError> {
+        for view in self.views_to_refresh(old, new).await? {
+            let mut trial = self.to.begin(None).await?;
+            let refresh = format!("REFRESH MATERIALIZED VIEW {view} WITH NO DATA");
+            let tried = trial.execute(&refresh, Vec::new()).await;
+            trial.rollback().await?;
+
+            let what = format!("the materialized view {view} cannot be refreshed in the new database");
+            unless_denied(tried.map(drop).map_err(Into::into), &what)?;
+        }
+        Ok(())
+    }
+
+    /// Refreshes the materialized views after their tables have been filled.
+    pub(crate) async fn refresh_views(self) -> Result<(), TablesError> {
+        if self.to.dialect() == Dialect::Sqlite {
+            return Ok(());
+        }
+
+        let (old, new) = self.schemas().await?;
+        for view in self.views_to_refresh(&old, &new).await? {
             let script = Script {
                 before: "SELECT 1".to_owned(),
                 body: format!("REFRESH MATERIALIZED VIEW {view}"),

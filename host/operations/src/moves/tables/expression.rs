@@ -10,8 +10,22 @@ const SAME_SIGNS: [&str; 13] = [
     "=", "<", ">", "<=", ">=", "<>", "!=", "+", "-", "*", "(", ")", ",",
 ];
 /// Words with the same meaning in both dialects.
-const SAME_WORDS: [&str; 10] = [
-    "AND", "BETWEEN", "FALSE", "IN", "IS", "LENGTH", "NOT", "NULL", "OR", "TRUE",
+const SAME_WORDS: [&str; 12] = [
+    "AND", "BETWEEN", "FALSE", "IN", "IS", "ISNULL", "LENGTH", "NOT", "NOTNULL", "NULL", "OR", "TRUE",
+];
+/// The functions that a default calls without parentheses.
+const NAMED_FUNCTIONS: [&str; 11] = [
+    "CURRENT_CATALOG",
+    "CURRENT_DATE",
+    "CURRENT_ROLE",
+    "CURRENT_SCHEMA",
+    "CURRENT_TIME",
+    "CURRENT_TIMESTAMP",
+    "CURRENT_USER",
+    "LOCALTIME",
+    "LOCALTIMESTAMP",
+    "SESSION_USER",
+    "SYSTEM_USER",
 ];
 /// Casts that Postgres adds to literals and columns, and the kinds of their results.
 const CASTS: [(&str, Kind); 8] = [
@@ -48,29 +62,102 @@ pub(super) fn condition(expression: &str, table: &str, columns: &[Column]) -> Op
             quoted(&column(name)?.name)
         ));
     }
-    let mut used = all.iter().filter_map(|token| column(token.name()?));
-    let is_of_truths = used.all(|column| column.kind == Kind::Boolean);
+
+    let mut text = Vec::new();
+    for predicate in predicates(&all) {
+        text.extend(translated_predicate(predicate, &column)?);
+    }
+    Some(text.join(" "))
+}
+
+/// Splits a condition after each `AND` and `OR` that joins two conditions.
+fn predicates(all: &[Token]) -> impl Iterator<Item = &[Token]> {
+    let mut is_in_range = false;
+    all.split_inclusive(move |token| {
+        is_in_range |= token.is("BETWEEN");
+        token.is("OR") || token.is("AND") && !std::mem::take(&mut is_in_range)
+    })
+}
+
+/// Translates the tokens of one comparison. SQLite compares values of any types, and Postgres needs the type of the column.
+fn translated_predicate<'c>(
+    all: &[Token],
+    column: &impl Fn(&str) -> Option<&'c Column>,
+) -> Option<Vec<String>> {
+    let is_keyword = |token: &Token| SAME_WORDS.iter().any(|known| token.is(known));
+    let is_truth = |token: &Token| token.is("TRUE") || token.is("FALSE");
+    let column_of = |token: &Token| column(token.name().filter(|_| !is_keyword(token))?);
+
+    let kinds: Vec<_> = all
+        .iter()
+        .filter_map(column_of)
+        .map(|column| column.kind)
+        .collect();
+    let kind = match kinds[..] {
+        [first, ..]
+            if kinds.iter().all(|kind| *kind == first) && !all.iter().any(|token| token.is("LENGTH")) =>
+        {
+            Some(first)
+        }
+        _ => None,
+    };
+    let is_of_numbers = matches!(kind, Some(Kind::Integer | Kind::Real | Kind::Numeric));
+
+    // A number counts as true unless it is 0, as in `WHERE main` and `deleted IS FALSE`.
+    let is_frame = |token: &&Token| {
+        token.is_sign("(") || token.is_sign(")") || ["NOT", "AND", "OR"].iter().any(|word| token.is(word))
+    };
+    let core: Vec<_> = all.iter().filter(|token| !is_frame(token)).collect();
+    let tests_number = is_of_numbers
+        && match core[..] {
+            [_] => true,
+            [_, is, truth] => is.is("IS") && is_truth(truth),
+            _ => false,
+        };
+
     let mut text = Vec::new();
     for (at, token) in all.iter().enumerate() {
         let is_called = all.get(at + 1).is_some_and(|next| next.is_sign("("));
         let is_compared_with_truth = matches!(&all[..at], [.., name, sign]
             if ["=", "==", "<>", "!="].iter().any(|same| sign.is_sign(same))
-                && name.name().and_then(column).is_some_and(|column| column.kind == Kind::Boolean));
+                && column_of(name).is_some_and(|column| column.kind == Kind::Boolean));
+        let is_negated = all.get(at + 1).is_some_and(|next| next.is("NOT"));
+        let compares_values = |at: usize| {
+            all.get(at).is_some_and(|value| {
+                !value.is("NULL") && (!is_truth(value) || is_of_numbers && !tests_number)
+            })
+        };
+
         text.push(match token {
-            Token::Word(word) if SAME_WORDS.iter().any(|known| token.is(known)) => word.to_ascii_uppercase(),
+            _ if token.is("IS") && compares_values(at + 1 + usize::from(is_negated)) => if is_negated {
+                "IS DISTINCT FROM"
+            } else {
+                "IS NOT DISTINCT FROM"
+            }
+            .to_owned(),
+            _ if token.is("NOT") && at > 0 && all[at - 1].is("IS") && compares_values(at + 1) => continue,
+            _ if is_truth(token) && is_of_numbers && !tests_number => u8::from(token.is("TRUE")).to_string(),
+            Token::Word(word) if is_keyword(token) => word.to_ascii_uppercase(),
             Token::Word(_) if is_called => return None,
+            Token::Name(text) if column(text).is_none() => string(text),
+            Token::Name(name) | Token::Word(name) if tests_number => {
+                format!("({} <> 0)", quoted(&column(name)?.name))
+            }
             Token::Name(name) | Token::Word(name) => quoted(&column(name)?.name),
             Token::Text(text) => text.clone(),
-            Token::Number(number) if is_of_truths || is_compared_with_truth => {
+            Token::Number(number) if kind == Some(Kind::Boolean) || is_compared_with_truth => {
                 truth(number)?.to_string().to_ascii_uppercase()
             }
-            Token::Number(number) if is_plain(number) => number.clone(),
+            Token::Number(number) if kind == Some(Kind::Text) => {
+                string(&decimal(number)?.parse::<u64>().ok()?.to_string())
+            }
+            Token::Number(number) => decimal(number)?,
             Token::Sign(sign) if sign == "==" => "=".to_owned(),
             Token::Sign(sign) if SAME_SIGNS.contains(&sign.as_str()) => sign.clone(),
-            Token::Number(_) | Token::Sign(_) => return None,
+            Token::Sign(_) => return None,
         });
     }
-    Some(text.join(" "))
+    Some(text)
 }
 
 /// Translates the default of `column`, which is in the dialect `to` already.
@@ -83,30 +170,99 @@ pub(super) fn default(expression: &str, column: &Column, to: Dialect) -> Option<
         return time;
     }
 
-    let all = bare(expression);
-    let (literal, value) = match all.as_slice() {
-        [word] if word.is("NULL") => return Some("NULL".to_owned()),
-        [word] if word.is("TRUE") || word.is("FALSE") => (None, u8::from(word.is("TRUE")).to_string()),
-        [Token::Text(text)] => (Some(text), text.get(1..text.len() - 1)?.to_owned()),
-        [Token::Number(number)] if is_plain(number) => (None, number.clone()),
-        [sign, Token::Number(number)] if is_plain(number) && sign.is_sign("-") => {
-            (None, format!("-{number}"))
+    match (literal(expression)?, column.kind) {
+        (Literal::Null, _) => Some("NULL".to_owned()),
+        (Literal::Bytes(digits), Kind::Blob) if to == Dialect::Postgres => Some(format!("'\\x{digits}'")),
+        (Literal::Bytes(_), _) | (_, Kind::Blob) => None,
+        (Literal::Text(value) | Literal::Number(value), Kind::Boolean) => {
+            Some(truth(&value)?.to_string().to_ascii_uppercase())
         }
-        _ => return None,
-    };
-    match column.kind {
-        Kind::Boolean => Some(truth(&value)?.to_string().to_ascii_uppercase()),
-        Kind::Integer => value.parse::<i64>().is_ok().then_some(value),
-        Kind::Real | Kind::Numeric => is_plain(value.strip_prefix('-').unwrap_or(&value)).then_some(value),
-        Kind::Text => literal
-            .cloned()
-            .or_else(|| Some(format!("'{}'", value.parse::<i64>().ok()?))),
+        (Literal::Text(value) | Literal::Number(value), Kind::Integer) => integer(&value),
+        (Literal::Text(value) | Literal::Number(value), Kind::Real | Kind::Numeric) => {
+            is_plain(value.strip_prefix('-').unwrap_or(&value)).then_some(value)
+        }
+        (Literal::Text(value), Kind::Text) => Some(string(&value)),
+        (Literal::Number(value), Kind::Text) => Some(string(&value.parse::<i64>().ok()?.to_string())),
         // Postgres would replace a word such as 'now' by the time at which the table is created.
-        Kind::Other => literal
-            .filter(|_| !value.starts_with(char::is_alphabetic))
-            .cloned(),
-        Kind::Blob => None,
+        (Literal::Text(value), Kind::Other) => {
+            (!value.starts_with(char::is_alphabetic)).then(|| string(&value))
+        }
+        (Literal::Number(_), Kind::Other) => None,
     }
+}
+
+/// The value of a default, in a form that both dialects share.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Literal {
+    Null,
+    /// A number in decimal digits. The truth values are 1 and 0.
+    Number(String),
+    Text(String),
+    /// Hexadecimal digits.
+    Bytes(String),
+}
+
+/// Reads a default that is a plain value.
+pub(super) fn literal(expression: &str) -> Option<Literal> {
+    let mut all = without_casts(tokens(expression), |_| None);
+    let is_call = all.iter().any(|token| token.is_sign("("));
+    all.retain(|token| !token.is_sign("(") && !token.is_sign(")"));
+
+    let unquoted = |text: &str| Some(text.get(1..text.len() - 1)?.replace("''", "'"));
+    Some(match all.as_slice() {
+        [word] if word.is("NULL") => Literal::Null,
+        [word] if word.is("TRUE") || word.is("FALSE") => {
+            Literal::Number(u8::from(word.is("TRUE")).to_string())
+        }
+        [Token::Text(text)] => Literal::Text(unquoted(text)?),
+        // SQLite reads a name in a default as a string.
+        [Token::Name(text)] => Literal::Text(text.clone()),
+        [word @ Token::Word(text)]
+            if !is_call && text != "USER" && !NAMED_FUNCTIONS.iter().any(|name| word.is(name)) =>
+        {
+            Literal::Text(text.clone())
+        }
+        [Token::Number(number)] => Literal::Number(decimal(number)?),
+        [point, Token::Number(number)] if point.is_sign(".") => {
+            Literal::Number(decimal(&format!("0.{number}"))?)
+        }
+        [sign, Token::Number(number)] if sign.is_sign("+") => Literal::Number(decimal(number)?),
+        [sign, Token::Number(number)] if sign.is_sign("-") => {
+            Literal::Number(format!("-{}", decimal(number)?))
+        }
+        [x, Token::Text(digits)] if x.is("x") && !is_call => Literal::Bytes(unquoted(digits)?),
+        _ => return None,
+    })
+}
+
+fn string(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// Spells a number of SQLite, which may be hexadecimal or have an exponent or underscores, in plain digits.
+fn decimal(number: &str) -> Option<String> {
+    let number = number.replace('_', "").to_ascii_lowercase();
+    match number.strip_prefix("0x") {
+        Some(digits) => Some(i64::from_str_radix(digits, 16).ok()?.to_string()),
+        None if is_plain(&number) => Some(number),
+        None => Some(
+            number
+                .parse::<f64>()
+                .ok()
+                .filter(|number| number.is_finite())?
+                .to_string(),
+        ),
+    }
+}
+
+/// The integer that a number such as `5` or `5.0` spells.
+fn integer(number: &str) -> Option<String> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let whole: i64 = whole.parse().ok()?;
+    fraction
+        .bytes()
+        .all(|digit| digit == b'0')
+        .then(|| whole.to_string())
 }
 
 /// The tokens of an expression without parentheses and casts of literals, and with words in lower case.
@@ -238,6 +394,7 @@ mod tests {
             column("price", Kind::Real),
             column("Name", Kind::Text),
             column("done", Kind::Boolean),
+            column("main", Kind::Integer),
         ];
         let translated = |text: &str| condition(text, "t", &columns).map(|text| text.replace(' ', ""));
         for (old, new) in [
@@ -252,6 +409,27 @@ mod tests {
                 "(\"price\"-\"price\")>=-100",
             ),
             ("done = 0 OR price > 0", "\"done\"=FALSEOR\"price\">0"),
+            ("price > 0x10 AND price < 1e3", "\"price\">16AND\"price\"<1000"),
+            ("t.main = true OR false <> main", "\"main\"=1OR0<>\"main\""),
+            ("main IN (TRUE, FALSE)", "\"main\"IN(1,0)"),
+            (
+                "main AND NOT (main) AND done",
+                "(\"main\"<>0)ANDNOT((\"main\"<>0))AND\"done\"",
+            ),
+            (
+                "main IS NOT TRUE OR done IS TRUE",
+                "(\"main\"<>0)ISNOTTRUEOR\"done\"ISTRUE",
+            ),
+            (
+                "main IS 1 OR name IS NOT 'a'",
+                "\"main\"ISNOTDISTINCTFROM1OR\"Name\"ISDISTINCTFROM'a'",
+            ),
+            ("price BETWEEN 0 AND main", "\"price\"BETWEEN0AND\"main\""),
+            ("main BETWEEN false AND true", "\"main\"BETWEEN0AND1"),
+            (
+                "name IN (\"it's\", 1) OR name NOTNULL",
+                "\"Name\"IN('it''s','1')OR\"Name\"NOTNULL",
+            ),
             ("done IN (0, 1)", "\"done\"IN(FALSE,TRUE)"),
             ("(price > (0)::double precision)", "(\"price\">(0))"),
             (
@@ -271,7 +449,6 @@ mod tests {
             "name LIKE 'a%'",
             "glob(name)",
             "other > 0",
-            "price > 0x10",
             "name(1)",
             "(price)::integer > 0",
             "price > (0.5)::integer",
@@ -293,6 +470,18 @@ mod tests {
             ("null", Kind::Blob, "NULL"),
             ("0", Kind::Boolean, "FALSE"),
             ("true", Kind::Integer, "1"),
+            ("\"it's\"", Kind::Text, "'it''s'"),
+            ("'it''s'", Kind::Text, "'it''s'"),
+            ("`user`", Kind::Text, "'user'"),
+            ("Pending", Kind::Text, "'Pending'"),
+            ("\"\"", Kind::Text, "''"),
+            ("\"0\"", Kind::Integer, "0"),
+            ("\"false\"", Kind::Boolean, "FALSE"),
+            ("+0x1F", Kind::Integer, "31"),
+            ("1_000.0", Kind::Integer, "1000"),
+            (".5", Kind::Real, "0.5"),
+            ("-2.5e-1", Kind::Real, "-0.25"),
+            ("X'00ff'", Kind::Blob, "'\\x00ff'"),
         ] {
             assert_eq!(translated(old, kind).as_deref(), Some(new), "{old}");
         }
@@ -306,6 +495,10 @@ mod tests {
             "'x'",
         ] {
             assert_eq!(translated(foreign, Kind::Integer), None, "{foreign}");
+        }
+        for function in ["CURRENT_USER", "USER", "gen_random_uuid()"] {
+            let text = column("a", Kind::Text);
+            assert_eq!(default(function, &text, Dialect::Sqlite), None, "{function}");
         }
     }
 }

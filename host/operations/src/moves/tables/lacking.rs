@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use weft_capabilities::sql::tables::{Table, Token};
 
-use super::expression::{bare, condition};
+use super::expression::{self, Literal, bare, condition};
 use super::transfer::{is_same_reference, set_of};
 
 /// The parts of `old` for which `new` has nothing similar.
@@ -119,12 +119,12 @@ fn rules(old: &Table, new: &Table) -> Vec<String> {
 
 /// The value of a default that is a literal, in a form that both dialects share.
 fn literal(default: &str) -> Option<String> {
-    match bare(default).as_slice() {
-        [word] if word.is("true") || word.is("false") => Some(u8::from(word.is("true")).to_string()),
-        [word] if word.is("null") => Some("null".to_owned()),
-        [Token::Number(text)] => Some(text.clone()),
-        [sign, Token::Number(text)] if sign.is_sign("-") => Some(format!("-{text}")),
-        [Token::Text(text), ..] => Some(text.trim_matches('\'').to_owned()),
+    match (expression::literal(default), bare(default).as_slice()) {
+        (Some(Literal::Null), _) => Some("null".to_owned()),
+        (Some(Literal::Number(value) | Literal::Text(value)), _) => Some(value),
+        (Some(Literal::Bytes(digits)), _) => Some(format!("\\x{}", digits.to_ascii_lowercase())),
+        // A string with a cast to any type.
+        (None, [Token::Text(text), ..]) => Some(text.get(1..text.len() - 1)?.replace("''", "'")),
         _ => None,
     }
 }

@@ -7,12 +7,13 @@ use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::sync::Mutex;
-use weft_capabilities::sql::SqlValue;
-use weft_capabilities::sql::changes::{ENTRIES_MAX, LogId, LogRequest};
+use tokio::sync::{Mutex, MutexGuard};
+use weft_capabilities::refusal::REFUSES_WRITES;
+use weft_capabilities::sql::changes::{ENTRIES_MAX, LogId, LogRequest, Unlogged};
 use weft_capabilities::sql::tables::{Column, Dialect, Kind, TablesError};
+use weft_capabilities::sql::{SqlError, SqlValue};
 
-use super::database::from_hex;
+use super::database::{Selection, from_hex};
 use super::ledger::{State, Stored};
 use super::rows::{Steps, TableRows, file_error, is_rejection};
 
@@ -54,7 +55,7 @@ pub(super) fn is_large(weight: u64) -> bool {
 }
 
 /// The count beyond which a table is large.
-pub(super) const COUNT_LIMIT: Option<u64> = Some(SCANNED_ROWS_MAX + 1);
+pub(super) const COUNT_LIMIT: u64 = SCANNED_ROWS_MAX + 1;
 
 impl Default for Log {
     fn default() -> Self {
@@ -110,7 +111,7 @@ impl Log {
                     added.insert(keys.table.clone());
                     self.fetched.lock().await.keys.insert(keys.table, keys.columns);
                 }
-                Err(error) if is_rejection(&error) => {
+                Err(error) if is_refused(&error) => {
                     tracing::warn!(table = keys.table, %error, "the changes of a table cannot be logged, so the pause scans it");
                     self.fetched.lock().await.refused.insert(keys.table);
                 }
@@ -129,32 +130,12 @@ impl Log {
         Ok(versions)
     }
 
-    /// Appends the logged keys to the ledgers, and returns whether the log has been read to its end.
-    pub(super) async fn hand_over(
-        &self,
-        steps: &Steps<'_>,
-        tables: &mut [TableRows],
-    ) -> Result<bool, TablesError> {
-        let mut fetched = self.fetched.lock().await;
-        let is_read = self.fetch(&mut fetched, steps).await?;
-
-        let mut pages = std::mem::take(&mut fetched.pages);
-        for table in tables.iter_mut().filter(|table| table.is_logged()) {
-            let name = &table.transfer.from.table;
-            if fetched.versions.get(name) == table.log_version.as_ref() && !fetched.incomplete.contains(name)
-            {
-                for page in pages.remove(name).unwrap_or_default() {
-                    table.ledger.extend(page);
-                }
-            } else {
-                tracing::info!(
-                    table = name,
-                    "the log may have missed a change, so the table is compared again"
-                );
-                *table = TableRows::new(table.transfer.clone());
-            }
+    /// Keeps [`Self::keep_short`] from acknowledging entries until the result is dropped.
+    pub(super) async fn hold(&self) -> HeldLog<'_> {
+        HeldLog {
+            log: self,
+            fetched: self.fetched.lock().await,
         }
-        Ok(is_read)
     }
 
     /// Fetches the entries regularly, while a round is busy with other work.
@@ -173,11 +154,23 @@ impl Log {
 
         for _ in 0..READS_MAX {
             let receipt = fetched.receipt.clone();
-            let changes = steps
+            let changes = match steps
                 .from
                 .sql
                 .change_log(self.id, LogRequest::Read { receipt })
-                .await?;
+                .await
+            {
+                // A read removes the acknowledged entries, which a database that has become read-only refuses.
+                Err(error) if refuses_writes(&error) => {
+                    tracing::warn!(%error, "the log of changes cannot be followed any more, so the pause scans all tables");
+                    fetched
+                        .refused
+                        .extend(fetched.keys.drain().map(|(table, _)| table));
+                    fetched.versions.clear();
+                    return Ok(true);
+                }
+                changes => changes?,
+            };
             let is_last = changes.entries.len() < ENTRIES_MAX;
 
             let mut by_table = HashMap::<_, Vec<_>>::new();
@@ -211,6 +204,76 @@ impl Log {
         }
         Ok(false)
     }
+}
+
+/// A log of which no entry is acknowledged in the background.
+pub(super) struct HeldLog<'l> {
+    log: &'l Log,
+    fetched: MutexGuard<'l, Fetched>,
+}
+
+impl HeldLog<'_> {
+    /// Appends the logged keys to the ledgers, and returns whether the log has been read to its end.
+    pub(super) async fn hand_over(
+        &mut self,
+        steps: &Steps<'_>,
+        tables: &mut [TableRows],
+    ) -> Result<bool, TablesError> {
+        let fetched = &mut *self.fetched;
+        let is_read = self.log.fetch(fetched, steps).await?;
+
+        let mut pages = std::mem::take(&mut fetched.pages);
+        for table in tables.iter_mut().filter(|table| table.is_logged()) {
+            let name = &table.transfer.from.table;
+            if fetched.versions.get(name) == table.log_version.as_ref() && !fetched.incomplete.contains(name)
+            {
+                for page in pages.remove(name).unwrap_or_default() {
+                    table.ledger.extend(page);
+                }
+            } else {
+                tracing::info!(
+                    table = name,
+                    "the log may have missed a change, so the table is compared again"
+                );
+                *table = TableRows::new(table.transfer.clone());
+            }
+        }
+        Ok(is_read)
+    }
+
+    /// Counts the rows of an old table that have not changed since the hand-over, unless too many have. `keys` selects its key.
+    pub(super) async fn count(
+        &self,
+        steps: &Steps<'_>,
+        keys: &Selection,
+    ) -> Result<Option<Unlogged>, TablesError> {
+        let from = steps.from;
+        let names = keys.columns.iter().map(|column| column.name.clone()).collect();
+        let counted = from
+            .sql
+            .count_unlogged(self.log.id, keys.table.clone(), names)
+            .await?;
+
+        Ok(counted.and_then(|Unlogged { rows, logged }| {
+            let logged = logged
+                .into_iter()
+                .map(|key| as_read(key, &keys.columns, from.dialect));
+            Some(Unlogged {
+                rows,
+                logged: logged.collect::<Option<_>>()?,
+            })
+        }))
+    }
+}
+
+/// Whether the database is read-only or full.
+pub(super) fn refuses_writes(error: &SqlError) -> bool {
+    matches!(error, SqlError::Unavailable { message } if message.starts_with(REFUSES_WRITES))
+}
+
+/// Whether the database does not allow a log. An event trigger that forbids one reports a violated constraint.
+fn is_refused(error: &SqlError) -> bool {
+    is_rejection(error) || refuses_writes(error) || matches!(error, SqlError::Constraint { .. })
 }
 
 /// Converts a logged key to the values that a read of its row returns.

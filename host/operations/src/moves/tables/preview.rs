@@ -24,12 +24,14 @@ impl Databases<'_> {
             // The former file of the provider may have the tables, but only the move can open that file.
             Err(TablesError::Refused(why)) if new.dialect == Dialect::Sqlite => {
                 let mut notes = differences(&old.tables, &old.tables, self.dialects());
+                notes.extend(self.other_behaviour(&old).await?);
                 notes.push(format!("unless the SQLite file has the tables already, {why}"));
                 return Ok(notes);
             }
             planned => planned?,
         };
         let mut notes = differences(&old.tables, &creation.tables, self.dialects());
+        notes.extend(self.other_behaviour(&old).await?);
 
         let existing = old
             .tables
@@ -84,14 +86,11 @@ impl Databases<'_> {
 
         let mut counts = Vec::new();
         for transfer in &mut transfers {
-            transfer.is_created = creation
-                .objects
-                .iter()
-                .any(|object| object.id.strip_prefix("table ") == Some(&transfer.to.table));
+            transfer.is_created = creation.has("table", &transfer.to.table);
             let reason = if transfer.from.key.is_empty() {
                 "it needs a primary key that is not deferrable"
             } else if !transfer.is_loggable {
-                "a log needs Postgres 14, a key that is not computed, and a user who owns the table and may create tables"
+                "a log needs Postgres 14, a database that accepts writes, a key that is not computed, and a user who owns the table and may create tables"
             } else if !may_log {
                 "a log needs Weft 0.5 on all hosts"
             } else if transfer.needs_count(self.dialects()) {
@@ -100,7 +99,7 @@ impl Databases<'_> {
                 continue;
             };
             counts.push(async move {
-                let count = source.count(&transfer.from, COUNT_LIMIT).await?;
+                let count = source.count_up_to(&transfer.from, COUNT_LIMIT).await?;
                 Ok(is_large(count).then(|| format!("{} ({reason})", transfer.from.table)))
             });
         }
@@ -121,7 +120,7 @@ impl Databases<'_> {
                 key: Vec::new(),
                 only: Some(("app".to_owned(), app.to_owned())),
             };
-            if is_large(source.count(&jobs, COUNT_LIMIT).await?) {
+            if is_large(source.count_up_to(&jobs, COUNT_LIMIT).await?) {
                 large.push(format!("{} (jobs are not logged)", jobs.table));
             }
         }

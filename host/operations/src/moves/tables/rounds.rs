@@ -1,20 +1,16 @@
 //! Runs the [steps](super::rows) for all tables, in an order that their foreign keys allow.
 //!
 //! A *round* finds the changed rows, through the [log](super::log) or by a scan. Its *sweeps* delete rows from the last table
-//! to the first, and write rows from the first to the last. A round ends with a count of the rows, which notices keys that the
-//! new database has merged, and rows that another program has deleted or added. A logged table is counted only after its scan,
-//! unless its keys can merge.
+//! to the first, and write rows from the first to the last. A round ends with the [counts](super::counts) of the rows.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use futures::future::try_join;
-use weft_capabilities::{SqlError, TablesError};
+use weft_capabilities::TablesError;
 
 use super::deletion::IfReferenced;
 use super::derived::analyze;
 use super::log::{COUNT_LIMIT, Log, is_large};
-use super::names::Dialects;
 use super::overlap::{ALONE, BESIDE_ACTORS, overlap};
 use super::rows::{ISOLATED_MAX, OnConflict, Steps, TableRows};
 
@@ -42,13 +38,6 @@ pub(super) struct Rounds<'r> {
     pub log: &'r Log,
     /// Whether writes to the old database are paused.
     pub is_paused: bool,
-}
-
-/// The numbers of rows of a table in both databases.
-struct Counts {
-    table: usize,
-    old: u64,
-    new: u64,
 }
 
 impl Rounds<'_> {
@@ -92,7 +81,8 @@ impl Rounds<'_> {
             }
 
             let is_last = work <= PAUSED_ROWS_MAX || work >= work_before && wanted.is_empty();
-            if is_last && !has_orphans && !self.needs_long_scan().await {
+            // Rows change during a count, so another round follows it.
+            if is_last && !has_orphans && !self.needs_long_scan().await && !self.count_logged().await? {
                 break;
             }
             work_before = work;
@@ -118,7 +108,7 @@ impl Rounds<'_> {
         self.tables.iter().map(TableRows::open).sum()
     }
 
-    fn at_once(&self) -> usize {
+    pub(super) fn at_once(&self) -> usize {
         if self.is_paused { ALONE } else { BESIDE_ACTORS }
     }
 
@@ -126,12 +116,12 @@ impl Rounds<'_> {
     async fn follow_log(&mut self) -> Result<bool, TablesError> {
         let steps = self.steps;
         steps.displaced.hand_over(self.tables);
-        let is_read = self.log.hand_over(steps, self.tables).await?;
+        let is_read = self.log.hold().await.hand_over(steps, self.tables).await?;
 
         let at_once = self.at_once();
         let unknown = self.tables.iter_mut().filter(|table| table.weight.is_none());
         let counts = unknown.map(|table| async move {
-            table.weight = Some(steps.from.count(&table.transfer.from, COUNT_LIMIT).await?);
+            table.weight = Some(steps.from.count_up_to(&table.transfer.from, COUNT_LIMIT).await?);
             Ok(())
         });
         overlap(at_once, counts.collect()).await?;
@@ -259,82 +249,6 @@ impl Rounds<'_> {
 
         steps.displaced.hand_over(self.tables);
         Ok(())
-    }
-
-    /// The counts of the table at `at`, if they are known to be wrong.
-    async fn wrong_counts(&self, at: usize) -> Result<Option<Counts>, TablesError> {
-        let Steps { from, to, .. } = self.steps;
-        let table = &self.tables[at];
-        let transfer = &table.transfer;
-
-        if !self.is_paused {
-            let is_known =
-                !(table.has_unknown_rows || table.is_suspect || table.is_logged() && table.was_counted);
-            let Some(possible) = table.ledger.possible_counts().filter(|_| is_known) else {
-                return Ok(None);
-            };
-            let new = match to.count(&transfer.to, None).await {
-                // The table is too large for one statement. Each of its rows has been read back.
-                Err(SqlError::DeadlineExceeded) => return Ok(None),
-                new => new?,
-            };
-            return Ok((!possible.contains(&new)).then_some(Counts {
-                table: at,
-                old: table.count,
-                new,
-            }));
-        }
-
-        let dialects = Dialects {
-            from: from.dialect,
-            to: to.dialect,
-        };
-        if table.is_logged() && !transfer.needs_count(dialects) {
-            return Ok(None);
-        }
-        let (old, new) = try_join(from.count(&transfer.from, None), to.count(&transfer.to, None)).await?;
-        let is_right = old == new && (table.is_logged() || old == table.count);
-        Ok((!is_right).then_some(Counts { table: at, old, new }))
-    }
-
-    async fn all_wrong_counts(&mut self) -> Result<Vec<Counts>, TablesError> {
-        let counts = (0..self.tables.len()).map(|at| self.wrong_counts(at)).collect();
-        let counts = overlap(self.at_once(), counts).await?;
-
-        for (table, wrong) in self.tables.iter_mut().zip(&counts) {
-            table.was_counted = wrong.is_none();
-        }
-        Ok(counts.into_iter().flatten().collect())
-    }
-
-    /// Marks the tables with wrong counts for a full comparison, and returns whether there are any.
-    async fn recount(&mut self) -> Result<bool, TablesError> {
-        let wrong = self.all_wrong_counts().await?;
-        for counts in &wrong {
-            self.tables[counts.table].has_unknown_rows = true;
-        }
-        Ok(!wrong.is_empty())
-    }
-
-    async fn check_counts(&mut self) -> Result<(), TablesError> {
-        let Some(Counts { table, old, new }) = self.all_wrong_counts().await?.into_iter().next() else {
-            return Ok(());
-        };
-
-        let table = &self.tables[table];
-        let advice = if table.has_key() && new < old {
-            format!(
-                "the new database treats different values of the primary key ({}) or of a unique key as equal, so give \
-                 that key another type or collation there, or first change the rows in the old database",
-                table.transfer.key_names()
-            )
-        } else {
-            "stop the other programs that write to either database".to_owned()
-        };
-        let name = &table.transfer.from.table;
-        Err(TablesError::Refused(format!(
-            "the table {name} has {old} rows in the old database and {new} in the new one: {advice}"
-        )))
     }
 }
 

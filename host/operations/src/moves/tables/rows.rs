@@ -50,6 +50,8 @@ pub(super) struct TableRows {
     pub blocked: Vec<Vec<SqlValue>>,
     /// Whether the last count of the new table was right.
     pub was_counted: bool,
+    /// Whether a [count](super::counts) of the logged old table has shown that the scan has missed no row.
+    pub is_complete: bool,
     /// The cost of a scan in rows, once it is known. A wide row counts several times.
     pub weight: Option<u64>,
     /// The version of the log before the last scan, if the log names every row that has changed since that scan.
@@ -69,6 +71,7 @@ impl TableRows {
             orphans: 0,
             blocked: Vec::new(),
             was_counted: false,
+            is_complete: false,
             weight: None,
             log_version: None,
         }

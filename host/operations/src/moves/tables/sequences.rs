@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use weft_capabilities::sql::tables::{Column, Dialect, Kind, Schema, Sequence, TablesError, quoted, tokens};
 use weft_capabilities::sql::{SqlError, SqlValue};
 
+use super::creation::Creation;
 use super::database::Database;
-use super::overlap::{ALONE, overlap};
+use super::overlap::{ALONE, BESIDE_ACTORS, overlap};
+use super::rehearsal::explain_denial;
 use super::rows::is_rejection;
 use super::transfer::Transfer;
 
@@ -95,6 +97,40 @@ impl<'n> Numbered<'n> {
         Ok(last)
     }
 
+    /// Checks that [`Self::set`] would succeed.
+    async fn check_set(
+        self,
+        sequence: &Sequence,
+        position: Position,
+        may_rewind: bool,
+    ) -> Result<(), TablesError> {
+        let step = sequence.increment;
+        if !may_rewind
+            && (self.position(sequence).await?.next(step) - position.next(step)).signum()
+                == step.signum().into()
+        {
+            return Ok(());
+        }
+
+        let query = "SELECT has_sequence_privilege(seqrelid, 'UPDATE'), $2 BETWEEN seqmin AND seqmax
+            FROM pg_catalog.pg_sequence WHERE seqrelid = $1::text::regclass";
+        let params = vec![
+            SqlValue::Text(quoted(&sequence.name)),
+            SqlValue::Integer(position.last),
+        ];
+        let is_set = may_rewind || position.next(step) != self.position(sequence).await?.next(step);
+        let remedy = match self.database.sql.query(query, params, None).await?.rows.concat()[..] {
+            [SqlValue::Boolean(false), _] => "grant UPDATE on that sequence to the provider's user",
+            [_, SqlValue::Boolean(false)] if is_set => "give that sequence a wider type or range",
+            _ => return Ok(()),
+        };
+
+        Err(TablesError::Refused(format!(
+            "the sequence {} of the new database cannot continue at {}: {remedy}",
+            sequence.name, position.last
+        )))
+    }
+
     /// Sets the state of a sequence. Unless `may_rewind`, a sequence that is further ahead stays there.
     async fn set(self, sequence: &Sequence, position: Position, may_rewind: bool) -> Result<(), TablesError> {
         let step = sequence.increment;
@@ -166,6 +202,13 @@ struct Target<'n> {
     may_rewind: bool,
 }
 
+/// The counters of the new database.
+struct Counters<'n> {
+    sequences: Vec<Target<'n>>,
+    /// The tables of SQLite that remember their last number.
+    tables: Vec<(&'n str, Origin<'n>)>,
+}
+
 /// Copies the state of every sequence and of every numbered column. `is_created` tells whether the copy has created a sequence.
 pub(super) async fn copy<'n>(
     from: Numbered<'n>,
@@ -173,6 +216,81 @@ pub(super) async fn copy<'n>(
     transfers: &'n [Transfer],
     is_created: impl Fn(&Sequence) -> bool,
 ) -> Result<(), TablesError> {
+    let Counters { sequences, tables } = counters(from, to, transfers, is_created);
+
+    let of_postgres = sequences
+        .into_iter()
+        .map(|target| continue_sequence(from, to, target));
+    overlap(ALONE, of_postgres.collect()).await?;
+
+    let of_sqlite = tables
+        .into_iter()
+        .map(|(table, origin)| continue_table(from, to, table, origin));
+    overlap(ALONE, of_sqlite.collect()).await.map(drop)
+}
+
+/// Checks that [`copy`] can read the old sequences, and can set those that the new database already has.
+pub(super) async fn check<'n>(
+    from: Numbered<'n>,
+    to: Numbered<'n>,
+    transfers: &'n [Transfer],
+    creation: &Creation,
+) -> Result<(), TablesError> {
+    let is_needed = |sequence: &&Sequence| {
+        let name = Some(&sequence.name);
+        let mut columns = transfers.iter().flat_map(|transfer| &transfer.from.columns);
+        creation.has("sequence", &sequence.name)
+            || to.sequence(name).is_some()
+            || columns.any(|column| column.sequence.as_ref() == name)
+    };
+    let reads = from
+        .schema
+        .sequences
+        .iter()
+        .filter(is_needed)
+        .map(|sequence| async move {
+            let what = format!(
+                "the sequence {} of the old database cannot be read",
+                sequence.name
+            );
+            from.position(sequence)
+                .await
+                .map_err(|error| explain_denial(error, &what))
+        });
+    overlap(BESIDE_ACTORS, reads.collect()).await?;
+
+    let mut targets = counters(from, to, transfers, |_| false).sequences;
+    targets.retain(|target| {
+        let owner = target.sequence.table.as_ref();
+        !creation.has("sequence", &target.sequence.name)
+            && !owner.is_some_and(|table| creation.has("table", table))
+    });
+    for Target {
+        sequence,
+        origins,
+        may_rewind,
+    } in targets
+    {
+        let what = format!(
+            "the sequence {} of the new database cannot be read",
+            sequence.name
+        );
+        for (at, origin) in origins.into_iter().enumerate() {
+            if let Some(position) = origin.position(from).await? {
+                let checked = to.check_set(sequence, position, may_rewind && at == 0).await;
+                checked.map_err(|error| explain_denial(error, &what))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn counters<'n>(
+    from: Numbered<'n>,
+    to: Numbered<'n>,
+    transfers: &'n [Transfer],
+    is_created: impl Fn(&Sequence) -> bool,
+) -> Counters<'n> {
     let mut targets = BTreeMap::new();
     let mut add = |sequence: &'n Sequence, origin: Origin<'n>, is_counterpart: bool| {
         let target = targets.entry(&sequence.name).or_insert_with(|| Target {
@@ -186,7 +304,7 @@ pub(super) async fn copy<'n>(
         }
     };
 
-    let mut of_sqlite = Vec::new();
+    let mut tables = Vec::new();
     for transfer in transfers {
         for (old, new) in transfer.from.columns.iter().zip(&transfer.to.columns) {
             let origin = match from.sequence(old.sequence.as_ref()) {
@@ -197,7 +315,7 @@ pub(super) async fn copy<'n>(
             if let Some(sequence) = to.sequence(new.sequence.as_ref()) {
                 add(sequence, origin, matches!(origin, Origin::Sequence(_)));
             } else if new.auto_increment && to.remembers(&transfer.to.table) {
-                of_sqlite.push(continue_table(from, to, &transfer.to.table, origin));
+                tables.push((transfer.to.table.as_str(), origin));
             }
         }
     }
@@ -207,12 +325,10 @@ pub(super) async fn copy<'n>(
         }
     }
 
-    let of_postgres = targets
-        .into_values()
-        .map(|target| continue_sequence(from, to, target))
-        .collect();
-    overlap(ALONE, of_postgres).await?;
-    overlap(ALONE, of_sqlite).await.map(drop)
+    Counters {
+        sequences: targets.into_values().collect(),
+        tables,
+    }
 }
 
 async fn continue_sequence(

@@ -84,6 +84,12 @@ impl Switches {
         })
     }
 
+    /// The statements that switch off the parts of `table`.
+    pub(super) fn off<'s>(&'s self, table: &'s str) -> impl Iterator<Item = &'s str> {
+        let own = self.all.iter().filter(move |switch| switch.table == table);
+        own.map(|switch| switch.off.as_str())
+    }
+
     /// Runs a statement that changes `table`, and returns its rows.
     pub(super) async fn change(
         &self,

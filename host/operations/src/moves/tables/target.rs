@@ -7,18 +7,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
-use weft_capabilities::SqlError;
 use weft_capabilities::sql::jobs::{JobsTable, is_table_of_jobs};
 use weft_capabilities::sql::schema::{HISTORY_TABLE, History};
 use weft_capabilities::sql::tables::{Dialect, Schema, SqlTables, Table, TablesError};
+use weft_capabilities::{SqlError, error_chain};
+use weft_compose::migration::CREATED_LEN_MAX;
 
 use super::creation::{self, BY_HAND, Creation, digest, drops, id, statements};
 use super::lacking::lacking;
 use super::names::Dialects;
 use super::references::Graph;
+use super::rehearsal::explain_denial;
 use super::rows::is_rejection;
 use super::times;
 use super::transfer::{self, Transfer};
+
+/// The advice for a schema whose objects cannot be created in one transaction, or cannot be named in the record of the move.
+const IN_ADVANCE: &str =
+    "first create the empty tables in the new database yourself, for example with `pg_dump --schema-only`";
 
 /// The digest of an object from an earlier use of the database. No definition has it.
 const OUTDATED: &str = "outdated";
@@ -156,14 +162,11 @@ impl Databases<'_> {
             .into_iter()
             .map(|(object, statement)| (format!("the {} can't be created", object.id), statement));
         for (what, statement) in dropped.chain(added).collect::<Vec<_>>() {
-            match transaction.execute(statement, Vec::new()).await {
-                Err(error) if is_rejection(&error) || matches!(error, SqlError::Constraint { .. }) => {
-                    return Err(TablesError::Refused(format!(
-                        "{what} in the new database: {error}; {BY_HAND}"
-                    )));
-                }
-                done => done?,
-            };
+            if let Err(error) = transaction.execute(statement, Vec::new()).await {
+                // The explanation may need the connection.
+                drop(transaction);
+                return Err(self.creation_error(error, &what).await);
+            }
         }
         if commits {
             transaction.commit().await?;
@@ -176,6 +179,31 @@ impl Databases<'_> {
             transaction.rollback().await?;
         }
         Ok(true)
+    }
+
+    /// Explains why a statement of [`Self::create`] has failed. `what` says which object is missing as a result.
+    async fn creation_error(self, error: SqlError, what: &str) -> TablesError {
+        let what = format!("{what} in the new database");
+        let advice = match &error {
+            SqlError::Backend { .. } if error_chain(&error).contains("out of shared memory") => {
+                return TablesError::Refused(format!(
+                    "{what}, because one transaction needs more locks than the server allows: raise its \
+                     max_locks_per_transaction, or {IN_ADVANCE}"
+                ));
+            }
+            SqlError::Syntax { message } if message.contains("does not exist") => {
+                self.lacking_search_path().await.ok().flatten()
+            }
+            SqlError::Denied { .. } | SqlError::Unavailable { .. } => {
+                return explain_denial(error.into(), &what);
+            }
+            _ if is_rejection(&error) || matches!(error, SqlError::Constraint { .. }) => None,
+            _ => return error.into(),
+        };
+        TablesError::Refused(format!(
+            "{what}: {error}; {}",
+            advice.as_deref().unwrap_or(BY_HAND)
+        ))
     }
 
     /// Checks that the tables can be created and filled, and returns the objects that the copy will create. `pending` names
@@ -229,7 +257,11 @@ impl Databases<'_> {
             )));
         }
         let creation = self.creation(&old, &new, &created).await?;
-        transfer::plan(&old.tables, &creation.tables, self.dialects()).map_err(TablesError::Refused)?;
+        check_record_len(&creation)?;
+
+        let transfers =
+            transfer::plan(&old.tables, &creation.tables, self.dialects()).map_err(TablesError::Refused)?;
+        self.rehearse(&old, &new, &creation, &transfers).await?;
         self.create(&creation, &new, &mut created, false).await?;
         Ok(created)
     }
@@ -358,6 +390,24 @@ impl Databases<'_> {
             .iter()
             .any(|table| self.dialects().table(table, &new.tables).is_some()))
     }
+}
+
+/// Checks that the record of the move can name all objects that the copy creates.
+fn check_record_len(creation: &Creation) -> Result<(), TablesError> {
+    let entries = digests(creation).into_iter();
+    let len: usize = entries
+        .map(|(id, digest)| format!("{id:?}:\"{digest}/{digest}\",").len())
+        .sum();
+    if len <= CREATED_LEN_MAX {
+        return Ok(());
+    }
+
+    let count = creation.objects.len();
+    Err(TablesError::Refused(format!(
+        "the copy would have to create {count} tables, sequences and types, and can create only about {} with names of this \
+         length: {IN_ADVANCE}",
+        count * CREATED_LEN_MAX / len
+    )))
 }
 
 /// The refusal of a new store that has data, which `what` describes.

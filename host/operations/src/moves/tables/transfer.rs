@@ -73,11 +73,22 @@ impl Transfer {
             .collect();
         let is_computed = key.iter().any(|at| old.columns[*at].generated);
         let is_loggable = old.is_loggable && !key.is_empty() && !is_computed;
-        let pairs = old.columns.iter().zip(&columns);
+        let meanings = old
+            .columns
+            .iter()
+            .zip(&columns)
+            .enumerate()
+            .map(|(at, (old, new))| {
+                let meaning = Meaning::of(old, new, dialects.are_one());
+                let is_recomputed = old.generation.is_some() && old.generation == new.generation;
+                if is_recomputed && meaning == Meaning::Unchanged && !key.contains(&at) {
+                    Meaning::Recomputed
+                } else {
+                    meaning
+                }
+            });
         Ok(Self {
-            meanings: pairs
-                .map(|(old, new)| Meaning::of(old, new, dialects.are_one()))
-                .collect(),
+            meanings: meanings.collect(),
             from: Selection {
                 table: old.name.clone(),
                 columns: old.columns.clone(),

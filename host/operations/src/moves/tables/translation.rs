@@ -24,6 +24,29 @@ const NAMED_TYPES: [(&str, &str); 10] = [
     ("UUID", "uuid"),
 ];
 
+/// The longest name on Postgres, in bytes. Postgres cuts longer names.
+const NAME_LEN_MAX: usize = 63;
+
+/// Checks that the new database keeps the names of `tables` and of their columns.
+///
+/// # Errors
+/// Names those that are too long.
+pub(super) fn check_lengths(tables: &[&Table], dialects: Dialects) -> Result<(), String> {
+    let names = tables.iter().flat_map(|table| {
+        let columns = table.columns.iter().map(|column| &column.name);
+        columns.chain([&table.name])
+    });
+    let long: Vec<_> = names.filter(|name| name.len() > NAME_LEN_MAX).cloned().collect();
+    if long.is_empty() || dialects.to == Dialect::Sqlite {
+        return Ok(());
+    }
+
+    Err(format!(
+        "Postgres limits names to {NAME_LEN_MAX} bytes, so first rename these tables or columns in the old database: {}",
+        long.join(", ")
+    ))
+}
+
 /// Translates the tables of one schema.
 pub(super) struct Translator<'s> {
     pub from: &'s Schema,
@@ -70,14 +93,33 @@ impl Translator<'_> {
                 new.others.push(format!("the index {}", index.name));
                 continue;
             }
+            let name = self.dialects.spelled(&index.name, index.is_quoted);
             new.indexes.push(Index {
-                name: self.dialects.spelled(&index.name, index.is_quoted),
+                name: self.short_name(name),
                 columns: respelled(&index.columns, &new),
                 condition: condition.flatten(),
                 ..index.clone()
             });
         }
         Ok(new)
+    }
+
+    /// Cuts the name of an index as Postgres would, and numbers it if another name begins alike.
+    fn short_name(&mut self, name: String) -> String {
+        if name.len() <= NAME_LEN_MAX || self.dialects.to == Dialect::Sqlite {
+            return name;
+        }
+
+        let mut candidates = (1..).map(|number: u32| {
+            let suffix = if number == 1 {
+                String::new()
+            } else {
+                format!("_{number}")
+            };
+            name[..name.floor_char_boundary(NAME_LEN_MAX - suffix.len())].to_owned() + &suffix
+        });
+        let free = candidates.find(|short| self.taken.insert(short.clone()));
+        free.unwrap_or(name)
     }
 
     /// Keeps the name of a key if it is free. SQLite allows the same name twice, because no statement can refer to it.

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest, Unlogged};
 use weft_capabilities::{Executed, Rows, SqlTransaction};
 
 use super::*;
@@ -52,6 +52,15 @@ impl Sql for Counting {
 
     fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
         self.database.change_log(id, request)
+    }
+
+    fn count_unlogged(
+        &self,
+        id: LogId,
+        table: String,
+        key: Vec<String>,
+    ) -> BoxFuture<'_, Result<Option<Unlogged>, SqlError>> {
+        self.database.count_unlogged(id, table, key)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
