@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -266,6 +267,40 @@ mod slow {
     #[tokio::test]
     async fn table_migration_resumes_after_sigkill_after_the_switch_and_loses_no_order() {
         killed_at("switched").await;
+    }
+
+    #[tokio::test]
+    async fn move_beside_slow_statements_fails_after_three_pauses_and_names_them() {
+        let server = Postgres::start();
+        let new = server.create_database("new");
+        server.run("CREATE TABLE t (id int PRIMARY KEY)");
+        let on = |url: &str| tables_on(&format!("postgres, config: {{ url: '{url}' }}"));
+        let weft = Weft::app(&on(&server.url()), &[]);
+
+        // One of these reports has always more than a pause left to run.
+        let reports = join_all((0..5).map(async |client| {
+            tokio::time::sleep(Duration::from_secs(3) * client).await;
+            loop {
+                let report = json!({ "sql": "SELECT pg_sleep(14)" });
+                weft.send("POST", "/query", report.to_string()).await;
+            }
+        }));
+        let moving = async {
+            let sleeping = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+            eventually("a report runs", async || server.run(sleeping) == "t").await;
+            refused(&weft, &on(&new)).await
+        };
+        let told = tokio::select! {
+            told = moving => told,
+            _ = reports => unreachable!(),
+        };
+
+        assert!(
+            told.contains("three pauses") && told.contains("pg_sleep"),
+            "{told}"
+        );
+        run(&weft, "/execute", "INSERT INTO t VALUES (1)").await;
+        assert_eq!(server.run("SELECT count(*) FROM t"), "1");
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
 //! Copies between real databases.
 
+mod checks;
 mod logged;
 mod schemas;
 
