@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::Version;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -24,6 +25,7 @@ const LINGER: Duration = Duration::from_secs(5);
 /// request was sent completely.
 pub struct ResponseBody {
     incoming: Option<Incoming>,
+    is_http2: bool,
     between_bytes: Duration,
     /// Runs while the next piece is awaited.
     pause: Option<Pin<Box<Sleep>>>,
@@ -40,10 +42,22 @@ pub(crate) struct Exchange {
     pub(crate) tasks: TaskTracker,
 }
 
+/// Whether a body of HTTP/2 that has no further frames lacks its end. hyper reports a stream that was reset with the code
+/// `NO_ERROR` like one that has ended, and proxies send that code when their own source fails.
+pub fn is_cut_short(ended: &Incoming) -> bool {
+    !ended.is_end_stream() && ended.size_hint().exact() != Some(0)
+}
+
 impl ResponseBody {
-    pub(crate) fn new(incoming: Incoming, between_bytes: Duration, exchange: Exchange) -> Self {
+    pub(crate) fn new(
+        incoming: Incoming,
+        version: Version,
+        between_bytes: Duration,
+        exchange: Exchange,
+    ) -> Self {
         let mut this = Self {
             incoming: Some(incoming),
+            is_http2: version == Version::HTTP_2,
             between_bytes,
             pause: None,
             exchange,
@@ -118,7 +132,12 @@ impl Body for ResponseBody {
         let Some(incoming) = &mut self.incoming else {
             return Poll::Ready(None);
         };
-        if let Poll::Ready(frame) = Pin::new(incoming).poll_frame(context) {
+        if let Poll::Ready(frame) = Pin::new(&mut *incoming).poll_frame(context) {
+            let frame = match frame {
+                None if is_cut_short(incoming) && self.is_http2 => Some(Err(HttpError::ConnectionTerminated)),
+                frame => frame.map(|frame| frame.map_err(HttpError::from)),
+            };
+
             self.pause = None;
             match &frame {
                 Some(Err(_)) => (self.incoming, self.exchange.kept) = (None, None),
@@ -126,7 +145,7 @@ impl Body for ResponseBody {
                 Some(Ok(_)) if self.is_end_stream() => self.give_back(),
                 Some(Ok(_)) => {}
             }
-            return Poll::Ready(frame.map(|frame| frame.map_err(HttpError::from)));
+            return Poll::Ready(frame);
         }
         let between_bytes = self.between_bytes;
         let pause = self

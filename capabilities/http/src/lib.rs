@@ -35,7 +35,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_tls::Identity;
 
 use crate::body::Exchange;
-pub use crate::body::ResponseBody;
+pub use crate::body::{ResponseBody, is_cut_short};
 use crate::connect::{Connector, Sender, through};
 pub use crate::error::HttpError;
 pub use crate::policy::{AllowAll, AllowList, Allowed, HostPattern, Policy, Verdict};
@@ -374,7 +374,8 @@ impl HttpClient {
             sent,
             tasks: self.0.tasks.clone(),
         };
-        response.map(|incoming| ResponseBody::new(incoming, options.between_bytes_timeout, exchange))
+        let version = response.version();
+        response.map(|incoming| ResponseBody::new(incoming, version, options.between_bytes_timeout, exchange))
     }
 }
 

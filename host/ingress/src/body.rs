@@ -19,6 +19,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::sync::DropGuard;
 use wasmtime_wasi_http::Error;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
+use weft_http::is_cut_short;
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::invocation::Invocation;
 
@@ -45,7 +46,7 @@ pub struct RequestBody {
 /// Where a request's body comes from.
 enum Source {
     /// A client's connection.
-    Client(Incoming),
+    Client(Incoming, Version),
     /// Another host, which applies the limits to its client.
     Host(UnsyncBoxBody<Bytes, Error>),
 }
@@ -74,7 +75,11 @@ impl RequestBody {
     pub fn new(inner: Incoming, actor: Arc<ActorInfo>, limits: &IngressLimits, version: Version) -> Self {
         let has_length = inner.size_hint().exact().is_some();
         let pause = (version != Version::HTTP_2).then_some(limits.body_pause);
-        Self::of(Source::Client(inner), actor, Rate::new(limits, has_length, pause))
+        Self::of(
+            Source::Client(inner, version),
+            actor,
+            Rate::new(limits, has_length, pause),
+        )
     }
 
     /// A body from another host, which applies the limits to its client.
@@ -99,7 +104,7 @@ impl RequestBody {
 
     /// Whether the body comes from a client's connection to this host.
     pub(super) fn is_of_client(&self) -> bool {
-        matches!(self.inner, Source::Client(_))
+        matches!(self.inner, Source::Client(..))
     }
 
     /// Takes the whole body if it has at most `len_max` bytes, has arrived in one piece, and has no trailers. It never waits.
@@ -220,8 +225,13 @@ impl Body for RequestBody {
         }
         let polled = match &mut this.inner {
             // hyper ends a body of announced length only when its connection is polled again, and fails it if that has closed.
-            Source::Client(body) if body.is_end_stream() => Poll::Ready(None),
-            Source::Client(body) => Pin::new(body).poll_frame(cx).map_err(Error::Hyper),
+            Source::Client(body, _) if body.is_end_stream() => Poll::Ready(None),
+            Source::Client(body, version) => match Pin::new(&mut *body).poll_frame(cx) {
+                Poll::Ready(None) if *version == Version::HTTP_2 && is_cut_short(body) => {
+                    Poll::Ready(Some(Err(Error::ConnectionTerminated)))
+                }
+                polled => polled.map_err(Error::Hyper),
+            },
             Source::Host(body) => Pin::new(body).poll_frame(cx),
         };
         if (matches!(polled, Poll::Ready(None)) || this.is_end_stream())
@@ -254,7 +264,7 @@ impl Body for RequestBody {
     fn is_end_stream(&self) -> bool {
         match &self.inner {
             _ if self.peeked.is_some() => false,
-            Source::Client(body) => body.is_end_stream(),
+            Source::Client(body, _) => body.is_end_stream(),
             Source::Host(body) => body.is_end_stream(),
         }
     }
@@ -262,7 +272,7 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         match &self.inner {
             _ if self.peeked.is_some() => SizeHint::default(),
-            Source::Client(body) => body.size_hint(),
+            Source::Client(body, _) => body.size_hint(),
             Source::Host(body) => body.size_hint(),
         }
     }

@@ -47,7 +47,7 @@ pub(super) fn resuming(
 impl Download {
     async fn next(&mut self) -> Result<Option<Bytes>, BlobError> {
         let chunk = match self.chunks.try_next().await {
-            Err(_) if self.e_tag.is_some() && !self.rest.is_empty() => {
+            Err(_) | Ok(None) if self.e_tag.is_some() && !self.rest.is_empty() => {
                 self.resume().await?;
                 self.chunks.try_next().await
             }
@@ -55,6 +55,11 @@ impl Download {
         };
 
         let chunk = chunk.map_err(error::of)?;
+        if chunk.is_none() && !self.rest.is_empty() {
+            let why = "the server ended the object before its last byte: read it again";
+            return Err(BlobError::Unavailable(why.to_owned()));
+        }
+
         self.rest.start += chunk.as_ref().map_or(0, Bytes::len) as u64;
         Ok(chunk)
     }

@@ -21,6 +21,7 @@ pub(super) fn of(error: object_store::Error) -> BlobError {
         // A request that got no response means that the store is unavailable. Other failures become `Backend` errors.
         error => match (find_cause::<Rejection>(&error), find_cause::<HttpError>(&error)) {
             (Some(Rejection::Denied(_)), _) => BlobError::AccessDenied,
+            (Some(Rejection::Full), _) => BlobError::Full,
             (Some(Rejection::PartsDiscarded), _) => BlobError::Overloaded,
             (Some(why), _) => BlobError::Unavailable(why.to_string()),
             (None, Some(why)) => BlobError::Unavailable(why.to_string()),

@@ -31,6 +31,8 @@ pub(super) enum Rejection {
     Denied(StatusCode),
     #[error("the bucket does not exist: create it, or correct `bucket` in the provider's config")]
     NoBucket,
+    #[error("the server has no room for the write")]
+    Full,
     #[error("the server has not finished copying the object")]
     CopyPending,
     #[error("the server has failed to copy the object, and has left it empty: write or delete the object")]
@@ -70,6 +72,7 @@ impl RequestKind {
             (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), ..) => {
                 Some(Rejection::Denied(status))
             }
+            (StatusCode::INSUFFICIENT_STORAGE, ..) => Some(Rejection::Full),
             (StatusCode::NOT_FOUND, ..) if self == Self::Listing => Some(Rejection::NoBucket),
             (_, Some("ContainerNotFound"), _) => Some(Rejection::NoBucket),
             (_, Some("InvalidBlockList"), _) => Some(Rejection::PartsDiscarded),

@@ -91,50 +91,149 @@ async fn keeps_its_promises(options: CloudOptions) {
     }
 }
 
+/// A store whose server answers as the test says, because the emulators never fail late.
+struct Mocked {
+    store: CloudBlobStore,
+    _server: JoinSet<()>,
+    _folder: TempDir,
+}
+
+impl Mocked {
+    /// `answer` gets the head of each request, and returns the status, further headers and the body.
+    async fn start(
+        service: Service,
+        answer: impl Fn(&str) -> (u16, String, &'static str) + Send + 'static,
+    ) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let options = CloudOptions {
+            endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
+            is_plain: true,
+            ..CloudOptions::new(service, "bucket")
+        };
+
+        let mut server = JoinSet::new();
+        server.spawn(async move {
+            loop {
+                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                let mut head = String::new();
+                while !head.ends_with("\r\n\r\n") {
+                    assert!(stream.read_line(&mut head).await.unwrap() > 0);
+                }
+                let len = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+                let mut body = vec![0; len.map_or(0, |len| len.parse().unwrap())];
+                stream.read_exact(&mut body).await.unwrap();
+
+                let (status, mut headers, body) = answer(&head);
+                if !headers.contains("content-length") {
+                    headers += &format!("content-length: {}\r\n", body.len());
+                }
+                let reply = format!(
+                    "HTTP/1.1 {status} Status\r\nconnection: close\r\netag: 1\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n\
+                     {headers}\r\n{body}"
+                );
+                stream.write_all(reply.as_bytes()).await.unwrap();
+            }
+        });
+
+        let folder = TempDir::new().unwrap();
+        Self {
+            store: CloudBlobStore::open(&options, folder.path()).unwrap(),
+            _server: server,
+            _folder: folder,
+        }
+    }
+}
+
+fn like_s3() -> Service {
+    Service::S3 {
+        region: "us-east-1".to_owned(),
+        access: Some((S3::ID.to_owned(), S3::KEY.to_owned())),
+        session_token: None,
+        is_virtual_hosted: false,
+    }
+}
+
+fn named(name: &str) -> Object {
+    Container::shared("c").unwrap().object(name).unwrap()
+}
+
 /// Moves an object on a server that answers each request with 200, and with the headers and the body that `answer` returns
-/// for the request's line. The emulators never fail late. Returns the outcome, and whether the source was deleted.
+/// for the request's line. Returns the outcome, and whether the source was deleted.
 async fn move_on(
     service: Service,
     answer: impl Fn(&str) -> (&'static str, &'static str) + Send + 'static,
 ) -> (Result<(), BlobError>, bool) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let options = CloudOptions {
-        endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
-        is_plain: true,
-        ..CloudOptions::new(service, "bucket")
-    };
     let deletes = Arc::new(AtomicUsize::new(0));
     let counted = deletes.clone();
-    let mut server = JoinSet::new();
-    server.spawn(async move {
-        loop {
-            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-            let mut head = String::new();
-            while !head.ends_with("\r\n\r\n") {
-                assert!(stream.read_line(&mut head).await.unwrap() > 0);
-            }
-            let len = head
-                .lines()
-                .find_map(|line| line.strip_prefix("content-length: "));
-            let mut body = vec![0; len.map_or(0, |len| len.parse().unwrap())];
-            stream.read_exact(&mut body).await.unwrap();
-            counted.fetch_add(
-                usize::from(head.starts_with("POST") || head.starts_with("DELETE")),
-                Relaxed,
-            );
-            let (headers, body) = answer(&head);
-            let reply = format!(
-                "HTTP/1.1 200 OK\r\nconnection: close\r\netag: 1\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n\
-                 content-length: {}\r\n{headers}\r\n{body}",
-                body.len()
-            );
-            stream.write_all(reply.as_bytes()).await.unwrap();
+    let mocked = Mocked::start(service, move |head| {
+        counted.fetch_add(
+            usize::from(head.starts_with("POST") || head.starts_with("DELETE")),
+            Relaxed,
+        );
+        let (headers, body) = answer(head);
+        (200, headers.to_owned(), body)
+    })
+    .await;
+
+    let moved = mocked.store.move_object(&named("from"), &named("to")).await;
+    (moved, deletes.load(Relaxed) > 0)
+}
+
+#[tokio::test]
+async fn server_without_room_is_full_and_still_serves_reads() {
+    let mocked = Mocked::start(like_s3(), |head| {
+        if head.starts_with("PUT") {
+            (
+                507,
+                String::new(),
+                "<Error><Code>XMinioStorageFull</Code></Error>",
+            )
+        } else {
+            (200, String::new(), "kept")
         }
-    });
-    let folder = TempDir::new().unwrap();
-    let store = CloudBlobStore::open(&options, folder.path()).unwrap();
-    let [from, to] = ["from", "to"].map(|name| Container::shared("c").unwrap().object(name).unwrap());
-    (store.move_object(&from, &to).await, deletes.load(Relaxed) > 0)
+    })
+    .await;
+
+    let object = named("o");
+    let written = begin(&mocked.store, &object, 1, 1).await.commit(&object).await;
+    assert!(matches!(written, Err(BlobError::Full)), "{written:?}");
+    assert_eq!(mocked.store.object_info(&object).await.unwrap().size, 4);
+}
+
+#[tokio::test]
+async fn download_that_ends_early_is_resumed_or_fails() {
+    for (rest, expected) in [("56789", Some("0123456789")), ("", None)] {
+        // Each response is complete by its own length, so only the object's size shows that bytes are missing.
+        let mocked = Mocked::start(like_s3(), move |head| {
+            if head.starts_with("HEAD") {
+                return (200, "content-length: 10\r\n".to_owned(), "");
+            }
+            let (start, body) = if head.contains("bytes=5-") {
+                (5, rest)
+            } else {
+                (0, "01234")
+            };
+            let status = if head.contains("bytes=") { 206 } else { 200 };
+            let framing = if status == 200 {
+                "content-length: 10\r\n"
+            } else {
+                ""
+            };
+            (
+                status,
+                format!("{framing}content-range: bytes {start}-9/10\r\n"),
+                body,
+            )
+        })
+        .await;
+
+        let read = mocked.store.read(&named("o"), 0..10).await.unwrap();
+        let chunks: Result<Vec<Bytes>, _> = read.chunks.try_collect().await;
+        let text = chunks
+            .ok()
+            .map(|chunks| String::from_utf8(chunks.concat()).unwrap());
+        assert_eq!(text.as_deref(), expected);
+    }
 }
 
 #[tokio::test]
@@ -144,12 +243,7 @@ async fn move_deletes_its_source_only_after_a_confirmed_copy() {
         "  ",
         "<CopyObjectResult/>",
     ] {
-        let service = Service::S3 {
-            region: "us-east-1".to_owned(),
-            access: Some((S3::ID.to_owned(), S3::KEY.to_owned())),
-            session_token: None,
-            is_virtual_hosted: false,
-        };
+        let service = like_s3();
         let answer = move |head: &str| {
             (
                 "",

@@ -1,9 +1,12 @@
-//! How a request tells a server of HTTP/1.1 where its body ends, and how long an upload may take.
+//! How a message tells where its body ends, and how long an upload may take.
 
 use futures::{StreamExt as _, stream};
+use http::header::CONTENT_LENGTH;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
+use tokio::sync::Notify;
 
+use super::sharing::App;
 use super::*;
 
 /// Starts a server that answers with the framing headers and the body of each request.
@@ -75,4 +78,51 @@ async fn upload_that_makes_progress_may_take_longer_than_the_wait_for_the_respon
     )
     .await;
     assert_eq!(sent, "- chunked aaaaaaaa");
+}
+
+/// Starts a server of HTTP/2 that sends ten bytes, and then resets the stream with `NO_ERROR` unless `ends`.
+async fn resetting(announced: Option<usize>, ends: bool, has_arrived: Arc<Notify>) -> Server {
+    Server::start(move |stream| {
+        let has_arrived = has_arrived.clone();
+        async move {
+            let mut connection = h2::server::handshake(stream).await.unwrap();
+            let (_request, mut responder) = connection.accept().await.unwrap().unwrap();
+            let answering = async {
+                let mut response = Response::new(());
+                response
+                    .headers_mut()
+                    .extend(announced.map(|len| (CONTENT_LENGTH, len.into())));
+                let mut body = responder.send_response(response, false).unwrap();
+                body.send_data(Bytes::from_static(b"0123456789"), false).unwrap();
+
+                has_arrived.notified().await;
+                if ends {
+                    body.send_data(Bytes::new(), true).unwrap();
+                } else {
+                    body.send_reset(h2::Reason::NO_ERROR);
+                }
+            };
+            drop(tokio::join!(answering, connection.accept()));
+        }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn response_over_http2_is_complete_only_with_its_end_or_with_all_announced_bytes() {
+    for (announced, ends, is_complete) in [
+        (Some(20), false, false),
+        (None, false, false),
+        (Some(10), false, true),
+        (None, true, true),
+    ] {
+        let has_arrived = Arc::new(Notify::new());
+        let server = resetting(announced, ends, has_arrived.clone()).await;
+        let response = send(&client(), &App("shop"), &server.uri("127.0.0.1")).await;
+
+        let mut body = response.unwrap().into_body();
+        body.frame().await.unwrap().unwrap();
+        has_arrived.notify_one();
+        assert_eq!(body.collect().await.is_ok(), is_complete, "{announced:?}, {ends}");
+    }
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// An app that may send HTTP/2 without TLS to any address.
-struct App(&'static str);
+pub(crate) struct App(pub(crate) &'static str);
 
 impl Policy for App {
     fn allows(&self, _: &str, _: &str, _: u16) -> Verdict {

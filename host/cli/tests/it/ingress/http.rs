@@ -13,8 +13,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use weft_servers::eventually;
 
-use crate::support::guests::{ECHO, HELLO, HELLO_JS, HELLO_PYTHON};
-use crate::support::{Reply, WAIT_MAX, Weft, empty, full, http1, http2, request, send};
+use crate::support::apps::component;
+use crate::support::guests::{BLOB, ECHO, HELLO, HELLO_JS, HELLO_PYTHON};
+use crate::support::{AppFile, Reply, WAIT_MAX, Weft, empty, full, http1, http2, request, send};
 
 #[tokio::test]
 async fn serves_each_of_several_components_under_its_name() {
@@ -80,6 +81,39 @@ async fn trailers_pass_both_ways_over_http2_without_tls() {
     let reply = Reply::read(sender.send_request(with_trailers()).await.unwrap()).await;
     assert_eq!(reply.text(), "body");
     assert_eq!(reply.trailers.unwrap()["x-sum"], "42");
+}
+
+#[tokio::test]
+async fn upload_over_http2_that_is_reset_without_an_error_code_is_not_stored() {
+    let app = AppFile::new(&format!(
+        "{{ apiVersion: weft/v1, name: files, routes: [{{ actor: blob }}], providers: {{ files: {{ capability: blob-store, backend: memory }} }},
+           actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: files }} }} }} }} }}",
+        component(BLOB)
+    ));
+    let weft = Weft::app(&app, &[]);
+    weft.send("POST", "/container?container=c", "").await;
+    weft.wait_until_idle().await;
+
+    let (mut sender, connection) = h2::client::handshake(TcpStream::connect(weft.http).await.unwrap())
+        .await
+        .unwrap();
+    let uploading = async {
+        let upload = request("PUT", "http://weft.test/object?container=c&name=o")
+            .body(())
+            .unwrap();
+        let (_response, mut body) = sender.send_request(upload, false).unwrap();
+        body.send_data(Bytes::from_static(b"half"), false).unwrap();
+        weft.wait_until_live(1).await;
+
+        body.send_reset(h2::Reason::NO_ERROR);
+        weft.wait_until_idle().await;
+    };
+    tokio::select! {
+        () = uploading => {}
+        ended = connection => panic!("{ended:?}"),
+    }
+
+    assert_eq!(weft.get("/list?container=c").await.text().trim(), "");
 }
 
 #[tokio::test]
