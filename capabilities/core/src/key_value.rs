@@ -438,6 +438,11 @@ pub trait KeyValue: Send + Sync + 'static {
         Box::pin(async move { self.exists(bucket, "health").await.map(drop) })
     }
 
+    /// Says why the store's server is not supported, if it is not. Such a store still serves.
+    fn unsupported_server(&self) -> BoxFuture<'_, Result<Option<String>, KeyValueError>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Returns how full the store is; `None` if the backend does not know or does not respond.
     fn usage(&self) -> BoxFuture<'_, Option<crate::Usage>> {
         Box::pin(async { None })

@@ -54,8 +54,17 @@ pub(crate) enum ConnectionImpact {
     Replace,
 }
 
+/// The code of an error. Redis 6 reports the error of a script's command as `ERR Error running script … -CODE …`.
+fn code(error: &RedisError) -> Option<&str> {
+    let of_script = error
+        .detail()
+        .filter(|detail| detail.starts_with("Error running script"));
+    let wrapped = of_script.and_then(|detail| detail.split_once(": -")?.1.split(' ').next());
+    wrapped.or(error.code())
+}
+
 pub(crate) fn judge(error: &RedisError) -> ConnectionImpact {
-    match error.code() {
+    match code(error) {
         // The primary has become a replica.
         Some("READONLY" | "MASTERDOWN") => ConnectionImpact::Replace,
         // The password was changed.
@@ -78,7 +87,7 @@ pub(crate) fn of_command(error: RedisError) -> KeyValueError {
     {
         return KeyValueError::AccessDenied;
     }
-    if matches!(error.code(), Some("MISCONF" | "NOREPLICAS" | "OOM" | "READONLY")) {
+    if matches!(code(&error), Some("MISCONF" | "NOREPLICAS" | "OOM" | "READONLY")) {
         return KeyValueError::Unavailable(refusal::message(error));
     }
 

@@ -256,6 +256,9 @@ impl RedisKeyValue {
     }
 }
 
+/// The oldest version of Redis that is supported. Valkey reports itself as Redis 7.2.
+const MAJOR_VERSION_MIN: u32 = 7;
+
 /// Why a command has no answer.
 enum SendError {
     Not(KeyValueError),
@@ -616,6 +619,30 @@ impl KeyValue for RedisKeyValue {
                 ));
             }
             select_ok(answers).await.map(drop)
+        }
+        .boxed()
+    }
+
+    fn unsupported_server(&self) -> BoxFuture<'_, Result<Option<String>, KeyValueError>> {
+        async move {
+            for server in self.servers.primaries().await? {
+                let info = match self.ask(&server, redis::cmd("INFO").arg("server")).await {
+                    Ok(info) => redis::from_redis_value::<redis::InfoDict>(info).ok(),
+                    Err(error @ KeyValueError::Unavailable(_)) => return Err(error),
+                    // The user may lack the permission for that command.
+                    Err(_) => None,
+                };
+
+                let version: String = info.and_then(|info| info.get("redis_version")).unwrap_or_default();
+                let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
+                if major.is_some_and(|major| major < MAJOR_VERSION_MIN) {
+                    return Ok(Some(format!(
+                        "the server is Redis {version:.20}, and Weft requires Redis {MAJOR_VERSION_MIN} or later: upgrade the server. \
+                         The provider serves meanwhile, but may not notice a failover or a full server"
+                    )));
+                }
+            }
+            Ok(None)
         }
         .boxed()
     }

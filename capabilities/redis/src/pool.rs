@@ -4,19 +4,25 @@
 //! the caller's thread, so no operation wakes another thread. The first connection is opened with the store. Its errors
 //! are logged and returned to callers, and it serves every caller whose runtime has no connection.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, poll_immediate};
 use parking_lot::RwLock;
 use redis::aio::PubSub;
 use redis::{Cmd, RedisResult, Value};
 use tokio::runtime::{Handle, Id};
-use tokio::time::{Instant, timeout_at};
+use tokio::task::unconstrained;
+use tokio::time::{Instant, sleep, timeout_at};
 use weft_capabilities::KeyValueError;
 
 use crate::SendError;
 use crate::error::{self, ConnectionImpact, OpenError};
 use crate::link::{Connection, Link, Settings};
+
+/// The time that a link gets to notice that its connection is closed.
+const CLOSED_PAUSE: Duration = Duration::from_millis(2);
 
 /// The connections to one server.
 pub(crate) struct ConnectionPool {
@@ -67,33 +73,50 @@ impl ConnectionPool {
     }
 
     /// Sends a command on the caller's connection. With `is_asking`, for a slot that the server is importing.
+    ///
+    /// If the server has closed that connection before, the command goes to the next one, because it has not been sent.
     pub(crate) async fn send(
         &self,
         command: &Cmd,
         is_asking: bool,
         until: Instant,
     ) -> Result<Value, SendError> {
-        let handle = match self.known() {
-            Some(handle) => handle,
-            None => timeout_at(until, self.first())
-                .await
-                .map_err(|_| SendError::Unanswered)?,
-        };
-        let ConnectionHandle { mut connection, link } = handle.map_err(SendError::Not)?;
-        let answer = async {
-            if is_asking {
-                Box::pin(connection.send_asking(command)).await
-            } else {
-                connection.send(command).await
-            }
-        };
-        let (impact, failure) = match timeout_at(until, answer).await {
-            Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(error)) => (error::judge(&error), SendError::Failed(error)),
-            Err(_) => (ConnectionImpact::Suspect, SendError::Unanswered),
-        };
-        link.report(impact);
-        Err(failure)
+        loop {
+            let handle = match self.known() {
+                Some(handle) => handle,
+                None => timeout_at(until, self.first())
+                    .await
+                    .map_err(|_| SendError::Unanswered)?,
+            };
+            let ConnectionHandle { mut connection, link } = handle.map_err(SendError::Not)?;
+            let mut answer = pin!(async {
+                if is_asking {
+                    Box::pin(connection.send_asking(command)).await
+                } else {
+                    connection.send(command).await
+                }
+            });
+
+            // The client does not say whether a failed command was sent. Its first poll only queues the command for the task of
+            // the connection, so a failure at that point means that this task had ended.
+            let answered = match poll_immediate(unconstrained(answer.as_mut())).await {
+                Some(Err(error)) if error.is_io_error() && Instant::now() + CLOSED_PAUSE < until => {
+                    link.report(ConnectionImpact::Suspect);
+                    sleep(CLOSED_PAUSE).await;
+                    continue;
+                }
+                Some(answered) => Ok(answered),
+                None => timeout_at(until, answer).await,
+            };
+
+            let (impact, failure) = match answered {
+                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Err(error)) => (error::judge(&error), SendError::Failed(error)),
+                Err(_) => (ConnectionImpact::Suspect, SendError::Unanswered),
+            };
+            link.report(impact);
+            return Err(failure);
+        }
     }
 
     /// The caller's connection, or why there is none; `None` until the first attempt to connect has ended.

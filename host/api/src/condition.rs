@@ -60,6 +60,8 @@ pub enum ConditionKind {
     AbandonedFile,
     /// A provider's bucket or stream is less durable than the provider asks for.
     Bucket,
+    /// A provider's server is older than Weft requires.
+    Server,
     /// A copy of a provider's data is missing or behind, or two of its servers accept writes.
     Replication,
     /// A scheduled backup fails or is overdue.
@@ -139,6 +141,7 @@ impl ConditionKind {
             Self::WritesRefused => "writes to",
             Self::AbandonedFile => "abandoned file of",
             Self::Bucket => "bucket of",
+            Self::Server => "server of",
             Self::Replication => "replication of",
             Self::Backup => "backup of",
             Self::Move => "migration of",

@@ -1,5 +1,7 @@
 //! Servers that are full, read-only or slow, or that lose their connections.
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 use weft_capabilities::refusal::REFUSES_WRITES;
 
 use super::*;
@@ -21,6 +23,65 @@ async fn reads_are_repeated_on_a_new_connection() {
     let server = Redis::start();
     let proxy = Proxy::to(server.port());
     conformance::key_value_repeats_reads(&behind(&proxy), || proxy.cut(), || proxy.reset_and_heal()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_succeeds_once_on_a_connection_that_the_server_had_closed() {
+    let server = Redis::start();
+    let store = open(server.url());
+
+    for sum in 1..=3 {
+        assert_eq!(store.increment(&bucket(), "n", 1).await.unwrap(), sum);
+        server.cli(&["client", "kill", "type", "normal"]);
+        // A write that races with the close has an unknown outcome, and rightly fails.
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+}
+
+#[tokio::test]
+async fn server_older_than_redis_7_is_named_and_still_serves() {
+    let server = Redis::start();
+    assert_eq!(open(server.url()).unsupported_server().await.unwrap(), None);
+
+    // This relay changes the version in the answers of the real server.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    let relaying = async {
+        let mut relays = JoinSet::new();
+        while let Ok((client, _)) = listener.accept().await {
+            relays.spawn(relay_as_redis_6(client, server.port()));
+        }
+    };
+    let checking = async {
+        let store = open(url);
+        let reason = store.unsupported_server().await.unwrap().unwrap();
+        assert!(reason.contains("requires Redis 7"), "{reason}");
+        store.set(&bucket(), "k", "v".into()).await.unwrap();
+    };
+
+    tokio::select! {
+        () = checking => {}
+        () = relaying => panic!("the relay has stopped"),
+    }
+}
+
+async fn relay_as_redis_6(client: TcpStream, port: u16) -> std::io::Result<()> {
+    const FIELD: &[u8] = b"redis_version:";
+    let (mut from_client, mut to_client) = client.into_split();
+    let (mut from_server, mut to_server) = TcpStream::connect(("127.0.0.1", port)).await?.into_split();
+
+    let answers = async {
+        let mut bytes = Vec::with_capacity(1 << 16);
+        while from_server.read_buf(&mut bytes).await? > 0 {
+            if let Some(at) = bytes.windows(FIELD.len()).position(|part| part == FIELD) {
+                bytes[at + FIELD.len()] = b'6';
+            }
+            to_client.write_all(&bytes).await?;
+            bytes.clear();
+        }
+        Ok(())
+    };
+    tokio::try_join!(answers, tokio::io::copy(&mut from_client, &mut to_server)).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

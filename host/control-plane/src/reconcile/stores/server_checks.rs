@@ -1,7 +1,7 @@
 //! Checks in the background what a server grants to a provider that is open and healthy.
 //!
 //! A bucket or a stream on NATS may be weaker than its provider asks, and the subjects of an app that uses another app's stream may belong to a
-//! different stream. Neither stops the provider, so its health does not show them.
+//! different stream. A Redis server may be too old. None of this stops the provider, so its health does not show them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::{Backoff, Messaging, error_chain};
 use weft_compose::{LinkRecord, LinkTarget, ProviderRecord};
-use weft_providers::Provider;
 use weft_providers::bucket::{CHANGE_ON_SERVER, compare, has_bucket, has_streams};
+use weft_providers::{Gate, Provider};
 use weft_runtime::link::scope_of;
 
 use super::OpenStores;
@@ -103,6 +103,14 @@ impl OpenStores {
             let condition = Condition::in_app(ConditionKind::Bucket, name.app_name(), name, String::new());
             add(record, condition, &|| bucket_check(record, provider, desired));
         }
+        for (name, (record, provider)) in self
+            .providers
+            .iter()
+            .filter(|(_, (record, _))| record.backend == "redis")
+        {
+            let condition = Condition::in_app(ConditionKind::Server, name.app_name(), name, String::new());
+            add(record, condition, &|| version_check(provider));
+        }
         for link in desired.links.values().flat_map(|links| links.iter()) {
             if let LinkTarget::Provider {
                 name, shared: false, ..
@@ -150,6 +158,27 @@ fn bucket_check(record: &ProviderRecord, provider: &Provider, desired: &Desired)
                      and deploy with --copy",
                     found.dangerous.join(", and ")
                 )),
+            }
+        }
+        .boxed()
+    }))
+}
+
+fn version_check(provider: &Provider) -> Option<Attempt> {
+    let Some(Gate::KeyValue(gate)) = &provider.guard.gate else {
+        return None;
+    };
+    let store = Arc::downgrade(&gate.store());
+
+    Some(Box::new(move || {
+        let store = store.upgrade();
+        async move {
+            let Some(store) = store else {
+                return Finding::Fine;
+            };
+            match store.unsupported_server().await {
+                Ok(reason) => reason.map_or(Finding::Fine, Finding::Wrong),
+                Err(_) => Finding::Unknown,
             }
         }
         .boxed()
