@@ -15,6 +15,8 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 /// The size of a reserve, unless that exceeds a quarter of its disk. SQLite's log alone grows to 4 MiB.
 const LEN_MAX: u64 = 16 << 20;
+/// The room that a new reserve leaves for the file system's own blocks.
+const SPARE_BYTES: u64 = 256 << 10;
 /// A disk with more free bytes needs no reserve yet.
 const ROOMY_BYTES: u64 = 1 << 30;
 
@@ -31,7 +33,7 @@ struct Reserve {
 }
 
 /// The room of a reserve, which is free until this is dropped.
-pub(crate) struct Loan {
+pub struct Loan {
     device: u64,
     path: PathBuf,
 }
@@ -80,21 +82,28 @@ pub fn keep(folder: &Path) {
 fn try_keep(folder: &Path) -> Option<()> {
     let (free, size) = room(folder).filter(|(free, _)| *free < ROOMY_BYTES)?;
     let (device, mut reserves) = (device(folder)?, RESERVES.lock());
-    let reserve = match reserves.get_mut(&device) {
-        Some(reserve) => reserve,
-        None => {
-            let file = tempfile::tempfile_in(folder).ok()?;
-            reserves.entry(device).or_insert(Reserve {
-                file,
-                len: 0,
-                loans: 0,
-            })
-        }
+    let wanted = LEN_MAX.min(size / 4);
+
+    let Some(reserve) = reserves.get_mut(&device) else {
+        // On a full disk, the free room is what the reserve of the previous process has left.
+        let reserve = reserves.entry(device).or_insert(Reserve {
+            file: tempfile::tempfile_in(folder).ok()?,
+            len: 0,
+            loans: 0,
+        });
+        reserve.grow_to(wanted.min(free.saturating_sub(SPARE_BYTES)));
+        return Some(());
     };
 
-    let wanted = LEN_MAX.min(size / 4);
+    // Room that an operator has freed should serve writes first.
     let missing = wanted.saturating_sub(reserve.len);
     (reserve.loans == 0 && missing > 0 && free >= 2 * missing).then(|| reserve.grow_to(wanted))
+}
+
+/// Frees the reserve on the disk of `path` if that disk is full, because opening a store takes room too.
+pub fn borrow_for_opening(path: &Path) -> Option<Loan> {
+    room(path).filter(|(free, _)| *free <= 2 * SPARE_BYTES)?;
+    borrow(path)
 }
 
 /// Frees the reserve on the disk of `path`, if it has one.

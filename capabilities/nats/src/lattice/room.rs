@@ -19,6 +19,8 @@ use crate::link::Connection;
 /// new stream can also need more than one timeout to elect its leader.
 const ATTEMPTS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(750);
+/// The room that reservations must leave, because JetStream creates no further stream once they equal the limit.
+const SPARE_BYTES: u64 = 1 << 20;
 
 impl LatticeServers {
     /// Waits until no other deploy is between its check for room and its commit. The caller must bound the wait.
@@ -27,6 +29,7 @@ impl LatticeServers {
     }
 
     /// Whether the streams of the stores in `wanted` can grow to the given number of bytes, which all streams of a store reserve together.
+    /// A store with 0 bytes only needs room for a first stream.
     /// Call it during a [turn](Self::turn_for_room), because all checks use one stream.
     ///
     /// # Errors
@@ -53,9 +56,14 @@ impl LatticeServers {
                 .iter()
                 .map(|(_, bytes)| *bytes)
                 .fold(0, u64::saturating_add);
+            let exists = |store| {
+                streams
+                    .iter()
+                    .any(|stream| survey::belongs_to(&stream.config.name, store))
+            };
             match reserved.fold(total, u64::saturating_sub) {
-                0 => Ok(true),
-                missing => fits(connection, &name, missing).await,
+                0 if wanted.iter().all(|(store, _)| exists(store)) => Ok(true),
+                missing => fits(connection, &name, missing.saturating_add(SPARE_BYTES)).await,
             }
         };
         checked.await.map_err(described)

@@ -18,6 +18,10 @@ use crate::desired::Desired;
 const UNCHANGED_WAIT: Duration = Duration::from_secs(3);
 /// How long a deploy whose streams grow waits for another such deploy, which may be running schema migrations.
 const TURN_WAIT: Duration = Duration::from_secs(30);
+/// How long a deploy waits to learn whether its new stores fit. A refusal takes about 2 s.
+const NEW_STORES_WAIT: Duration = Duration::from_secs(5);
+const MORE_ROOM: &str = "delete a store that `weft get stores` shows as unused, or give the servers more room on their disks; a \
+    folder of `weft lattice init` then needs `weft lattice jetstream DIR --capacity SIZE`";
 
 impl Deployer {
     /// Refuses streams that the servers cannot reserve, because their provider would never start. Keep the result until the
@@ -30,7 +34,7 @@ impl Deployer {
         let servers = self.mesh.as_ref().and_then(|mesh| mesh.servers());
         let Some((growing, servers)) = records.iter().find(|record| grows(record, desired)).zip(servers)
         else {
-            return Ok(None);
+            return self.check_new_stores(records, desired).await.map(|()| None);
         };
         let refused = |reason: &str| DeployError::refused(format!("the provider {}: {reason}", growing.name));
         let turn = tokio::time::timeout(TURN_WAIT, servers.turn_for_room())
@@ -66,15 +70,48 @@ impl Deployer {
         let wanted = Vec::from_iter(wanted.iter().map(|(name, bytes)| (name.as_str(), *bytes)));
         match async { servers.has_room(&servers.catalog().await?, &wanted).await }.await {
             Ok(true) => Ok(Some(turn)),
-            Ok(false) => Err(refused(
+            Ok(false) => Err(refused(&format!(
                 "the lattice's NATS servers lack room for the app's streams, which reserve twice their `maxMiB` on each server: set a \
-                 lower `maxMiB`, delete a store that `weft get stores` shows as unused, or give the servers more room on their \
-                 disks; a folder of `weft lattice init` then needs `weft lattice jetstream DIR --capacity SIZE`",
-            )),
+                 lower `maxMiB`, {MORE_ROOM}"
+            ))),
             Err(reason) => Err(refused(&format!(
                 "failed to check that its streams fit: {reason}"
             ))),
         }
+    }
+
+    /// Refuses new stores of keys or objects for which the servers would create no stream. If the servers do not answer, the
+    /// deploy goes ahead, and the provider has a condition until they do.
+    async fn check_new_stores(
+        &self,
+        records: &[ProviderRecord],
+        desired: &Desired,
+    ) -> Result<(), DeployError> {
+        let servers = self.mesh.as_ref().and_then(|mesh| mesh.servers());
+        let stores = records
+            .iter()
+            .filter_map(|record| LatticeStore::of(record, servers));
+        let new = Vec::from_iter(
+            stores.filter(|store| store.stores_data() && deployed(store.record, desired).is_none()),
+        );
+        let Some(LatticeStore { record, servers, .. }) = new.first() else {
+            return Ok(());
+        };
+
+        let wanted = Vec::from_iter(new.iter().map(|store| (store.name.as_str(), 0)));
+        let has_room = async {
+            let _turn = servers.turn_for_room().await;
+            servers.has_room(&servers.catalog().await?, &wanted).await
+        };
+        if tokio::time::timeout(NEW_STORES_WAIT, has_room).await != Ok(Ok(false)) {
+            return Ok(());
+        }
+
+        Err(DeployError::refused(format!(
+            "the provider {}: the lattice's NATS servers lack room for a new store, because `jetstream` providers have reserved all \
+             of it: lower their `maxMiB`, {MORE_ROOM}",
+            record.name
+        )))
     }
 
     /// Prepares the providers among `records` that use the lattice's servers, and returns warnings.

@@ -4,10 +4,10 @@ mod kernel {
     use serde_json::json;
 
     use crate::stores::identity::on_small_disk;
-    use crate::support::apps::component;
+    use crate::support::apps::{component, kv_app};
     use crate::support::guests::{KV, SQL};
-    use crate::support::small_disk::fill;
-    use crate::support::{AppFile, assert_has};
+    use crate::support::small_disk::{fill, restart};
+    use crate::support::{AppFile, Weft, assert_has, command};
 
     #[tokio::test]
     async fn deletes_work_and_redb_reuses_their_room() {
@@ -54,5 +54,35 @@ mod kernel {
 
         let reused = host.send("PUT", "/default/0", vec![1; 20_000]).await;
         assert_eq!(reused.status, 200, "{}", reused.text());
+    }
+
+    #[tokio::test]
+    async fn deletes_work_after_a_restart_on_a_full_disk() {
+        let fill_with_values = async |host: &Weft, prefix: &str| {
+            for len in [200_000, 1] {
+                for n in 0..500 {
+                    let reply = host
+                        .send("PUT", &format!("/default/{prefix}-{len}-{n}"), vec![1; len])
+                        .await;
+                    if reply.status != 200 {
+                        break;
+                    }
+                }
+            }
+        };
+        let (host, _) = on_small_disk(&["up", &kv_app("redb").arg()]);
+        fill_with_values(&host, "early").await;
+
+        let host = restart(host, command().arg("up"));
+        assert_eq!(host.get("/default/early-200000-0").await.body.len(), 200_000);
+        fill_with_values(&host, "late").await;
+        host.cli_until(&["get", "conditions"], "full").await;
+
+        for n in 0..20 {
+            let deleted = host
+                .send("DELETE", &format!("/default/early-200000-{n}"), "")
+                .await;
+            assert_eq!(deleted.status, 200, "{n}: {}", deleted.text());
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! Runs a host with a small file system that only its process sees.
 
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -22,12 +24,34 @@ pub(crate) fn start(plain: &Command, folder: &Path, data: Arc<TempDir>) -> (Weft
             r#"mount -t tmpfs -o size={SIZE_MIB}m tmpfs "$0" && exec "$@""#
         ))
         .arg(folder);
-    command.arg(plain.get_program()).args(plain.get_args());
-    command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.current_dir(plain.get_current_dir().unwrap_or(Path::new(".")));
-    let host = Weft::spawn(command, data);
+    let host = Weft::spawn(followed_by(command, plain), data);
     let reached = format!("/proc/{}/root{}", host.host.process.id(), folder.display());
     (host, reached.into())
+}
+
+/// Stops a host of [`start`], and runs `plain` on the same file system.
+pub(crate) fn restart(host: Weft, plain: &Command) -> Weft {
+    let mut command = Command::new("nsenter");
+    command.args(["--preserve-credentials", "--wd=/"]);
+
+    // A namespace lasts while its file is open.
+    let _namespaces = [("user", "user"), ("mount", "mnt")].map(|(flag, name)| {
+        let file = File::open(format!("/proc/{}/ns/{name}", host.host.process.id())).unwrap();
+        command.arg(format!(
+            "--{flag}=/proc/{}/fd/{}",
+            std::process::id(),
+            file.as_raw_fd()
+        ));
+        file
+    });
+    Weft::spawn(followed_by(command, plain), host.stop())
+}
+
+fn followed_by(mut wrapper: Command, plain: &Command) -> Command {
+    wrapper.arg(plain.get_program()).args(plain.get_args());
+    wrapper.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    wrapper.current_dir(plain.get_current_dir().unwrap_or(Path::new(".")));
+    wrapper
 }
 
 /// Writes a file that takes all free space.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::security::secured::{PORT, Secured, result_of};
 use crate::support::command;
-use crate::support::guests::{BLOB, KV, MESSENGER};
+use crate::support::guests::{BLOB, HELLO, KV, MESSENGER};
 
 pub(super) const OBJECT: &str = "/a/blob/object?container=c&name=o";
 
@@ -373,6 +373,60 @@ mod slow {
             host.cli(&["deploy", &app.arg()]).await;
             until_subscribed(host, "a").await;
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn reservations_leave_room_for_stores_and_a_store_without_room_is_refused() {
+        let with = |name: &str, provider: &str| {
+            AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: {name}, actors: {{ hello: {{ component: {} }} }}, providers: {{ store: {{ {provider} }} }} }}",
+                component(HELLO)
+            ))
+        };
+        let messages = |name| {
+            with(
+                name,
+                "capability: messaging, backend: jetstream, config: { maxMiB: 4 }",
+            )
+        };
+        let keys = |name| with(name, "capability: key-value, backend: nats");
+        let folder = tempfile::tempdir().unwrap();
+        let limited = |mib: u32| {
+            format!(
+                "jetstream {{ store_dir: '{}' }}, no_auth_user: u
+                accounts {{ A {{ jetstream {{ max_file: {mib}MiB }}, users: [{{ user: u }}] }} }}",
+                folder.path().display()
+            )
+        };
+
+        let mut lattice = Lattice::on(Nats::start(&limited(16)), 1, &[], &[]).await;
+        lattice.deploy(&messages("first")).await;
+        let exact_fit = lattice.hosts[0]
+            .cli_fails(3, &["deploy", &messages("second").arg()])
+            .await;
+        assert_has(&exact_fit, "lack room");
+        lattice.deploy(&keys("kept")).await;
+
+        // Earlier releases let the reservations take all room.
+        lattice.nats.restart_with(&limited(8));
+        let host = &lattice.hosts[0];
+        eventually("a new store is refused", async || {
+            let told = host.try_cli(&["deploy", &keys("late").arg()]).await;
+            if told.status.success() {
+                host.try_cli(&["delete", "late"]).await;
+            }
+            when(String::from_utf8_lossy(&told.stderr).into_owned(), |told| {
+                told.contains("lack room for a new store")
+            })
+        })
+        .await;
+        host.cli(&[
+            "deploy",
+            &messages("first").arg(),
+            "--set",
+            "actors.hello.env.NEW=yes",
+        ])
+        .await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
