@@ -270,6 +270,8 @@ async fn full_key_value_bucket_reports_that_it_is_full() {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_updates_of_one_key_lose_no_change() {
     let server = Nats::start_with_jetstream("");
+    open_at(server.url()).increment(&bucket(), "n", 0).await.unwrap();
+
     let mut tasks = JoinSet::new();
     for _ in 0..4 {
         let store = open_at(server.url());
