@@ -66,7 +66,7 @@ use weft_engine::component::rewrite::{EXPORT_PREFIX, EXPORT_WITHOUT_MEMORY, PAGE
 use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
 
-use crate::store::{HANDLES_MAX, InstanceState, MemoryAccount, Reserve};
+use crate::store::{GUEST_HANDLES_MAX, InstanceState, MemoryAccount, Reserve};
 
 /// An instance is replaced when the host has written back this many times the most bytes that one invocation can change.
 /// Otherwise a page that one invocation has dirtied would be rewritten after every later invocation.
@@ -343,7 +343,7 @@ impl Shared {
         })?;
         progress.removed_handles = counted - self.own_handles;
         cx.store
-            .set_max_component_handles(HANDLES_MAX + progress.removed_handles);
+            .set_max_component_handles(GUEST_HANDLES_MAX + progress.removed_handles);
         // Emptying the tables is not enough, because the order of a table's free list determines the next handle
         // numbers. A guest could pass data to the next invocation in that order.
         for (_, instance) in cx.instance_mut().instance_states().0.iter_mut() {

@@ -33,9 +33,13 @@ use crate::invocation::{CpuCheck, Invocation};
 /// range. A key-value value can be 8 MiB and a batch 16 MiB. A byte list that is passed to another actor by reflection
 /// counts 40 bytes for each element.
 const HOST_CALL_BYTES: std::ops::RangeInclusive<u64> = (32 << 20)..=(128 << 20);
-/// The most handles in one instance, and the most host resources behind them. A request uses about ten. Each resource
-/// can hold one write to a body, and no other limit counts that memory.
+/// The most host resources of one instance. A request uses about ten. Each resource can hold one write to a body, and no
+/// other limit counts that memory.
 pub(crate) const HANDLES_MAX: usize = 1_024;
+/// The same for an instance that awaits calls, each of which has a resource and a pollable.
+pub(crate) const HANDLES_MAX_WITH_CALLS: usize = HANDLES_MAX + 2 * crate::invocation::awaited::OPEN_MAX;
+/// The most entries in the guest's tables of handles. A poll borrows a further entry for each of its pollables.
+pub(crate) const GUEST_HANDLES_MAX: usize = 2 * HANDLES_MAX_WITH_CALLS;
 /// Handles that an idle instance may hold: the standard streams, buckets. More are a leak.
 const KEPT_HANDLES_MAX: usize = 64;
 /// Bodies of objects that one instance may read and write at once: each may hold a megabyte of host memory.
@@ -336,7 +340,7 @@ pub(crate) fn new_store(
     let mut store = Store::new(engine, state);
     store.limiter(|state| &mut state.memory);
     store.set_hostcall_fuel(host_call_bytes);
-    store.set_max_component_handles(HANDLES_MAX);
+    store.set_max_component_handles(GUEST_HANDLES_MAX);
     if let Some(entries) = store.concurrent_resource_table() {
         entries.set_max_capacity(EVENT_LOOP_ENTRIES_MAX);
     }

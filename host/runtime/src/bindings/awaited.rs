@@ -4,7 +4,7 @@ use wasmtime::component::Resource;
 
 use super::function::{Context, Interface, resource};
 use crate::invocation::awaited::Call;
-use crate::store::current_call;
+use crate::store::{HANDLES_MAX_WITH_CALLS, current_call};
 
 pub(super) fn add(interface: &mut Interface<'_>) -> wasmtime::Result<()> {
     resource::<Call>(interface, "call")?;
@@ -12,6 +12,10 @@ pub(super) fn add(interface: &mut Interface<'_>) -> wasmtime::Result<()> {
     interface.func_wrap(
         "prepare",
         |mut context: Context<'_>, (path,): (Option<String>,)| {
+            context
+                .data_mut()
+                .table()
+                .set_max_capacity(HANDLES_MAX_WITH_CALLS);
             let handle = match Call::prepare(&current_call(&mut context), path) {
                 Ok(call) => Ok(context.data_mut().table().push(call)?),
                 Err(failure) => Err(failure),

@@ -17,8 +17,8 @@ use crate::error::failure::{Failure, FailureKind};
 
 /// The calls of one invocation that run at once. Further calls wait, because a full pool would reject them.
 const RUNNING_MAX: usize = 8;
-/// The calls that one invocation can have. Each takes two of the instance's 1,024 handles.
-const OPEN_MAX: usize = 400;
+/// The calls that one invocation can have. Their handles come on top of the instance's usual limit.
+pub(crate) const OPEN_MAX: usize = 400;
 pub(crate) const NOT_AN_IMPORT: &str =
     "only a function of another actor can be awaited: pass the imported function itself";
 

@@ -96,6 +96,12 @@ pub(super) async fn check_across_hosts(component: &Path) {
     check_overlap(&lattice.hosts[0]).await;
     check_outcomes(&lattice.hosts[0]).await;
 
+    // These calls are still open when the caller polls them, which takes further handles.
+    assert_eq!(
+        call(&lattice.hosts[0], "caller", "scenarios.many", &["450"]).await,
+        "400"
+    );
+
     lattice.hosts.pop().unwrap().kill();
     eventually("the callee is unreachable", async || {
         let outcomes = call(&lattice.hosts[0], "hasty", "scenarios.outcomes", &["0"]).await;
