@@ -112,6 +112,8 @@ pub struct Request {
     pub caller: String,
     /// The revision of the target that the caller chose, if it knows several. It does not decide whether the call runs.
     pub revision: Option<u64>,
+    /// The fingerprint of the providers that the target's app has for the caller.
+    pub links: Option<u32>,
     /// The arguments, as a CBOR array.
     pub body: Bytes,
 }
@@ -251,6 +253,7 @@ impl Request {
             is_probe,
             fault_marks.is_some(),
             self.revision.is_some(),
+            self.links.is_some(),
             self.from.is_some(),
             self.echo_ms.is_some(),
             self.reply_len_max.is_some(),
@@ -281,6 +284,7 @@ impl Request {
         root.inspect(|root| out.bytes("root", root));
         out.number("sent", self.sent_ms);
         span.inspect(|span| out.number("span", *span));
+        self.links.inspect(|links| out.number("links", u64::from(*links)));
         fault_marks.inspect(|marks| out.number("marks", u64::from(*marks)));
         if is_probe {
             out.flag("probe", true);
@@ -343,6 +347,7 @@ impl Request {
             }),
             caller: fields.required("by", fields.text("by")?)?,
             revision: fields.number("rev")?,
+            links: fields.number("links")?,
             body: fields.required("args", fields.bytes("args")?)?,
         })
     }

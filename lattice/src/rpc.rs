@@ -72,6 +72,8 @@ pub struct Invocation {
     pub function: String,
     /// The revision of the target that the caller chose, if it knows several. A service need not check it.
     pub revision: Option<u64>,
+    /// The fingerprint of the providers that the target's app has for the caller.
+    pub links: Option<u32>,
     /// The arguments, as CBOR.
     pub body: Bytes,
     /// When the caller gives up and the call is aborted.

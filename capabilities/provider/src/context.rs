@@ -150,6 +150,7 @@ impl Actor {
                 interface: interface.to_owned(),
                 function: function.to_owned(),
                 revision: None,
+                links: None,
                 body: body.clone(),
                 deadline,
                 hops: 0,

@@ -301,6 +301,7 @@ impl External {
             interface: call.interface.to_owned(),
             function: call.function.to_owned(),
             revision: None,
+            links: None,
             body: call.args.clone(),
             deadline: call.deadline,
             hops: 0,

@@ -240,7 +240,7 @@ impl Remote {
                 ..run.clone()
             }),
             Location::Unknown(condition) => {
-                let detail = format!("the provider `{}`: {condition}", self.0.shared.target);
+                let detail = format!("the provider `{}`: {condition}", self.0.shared.provider());
                 Err(Failure::not_started(FailureKind::Unavailable, detail))
             }
         }
@@ -312,6 +312,11 @@ async fn renew_sessions(shared: Arc<Shared>) {
 }
 
 impl Shared {
+    /// The provider's name, without the suffix that selects one of its stores.
+    fn provider(&self) -> &str {
+        self.target.split('~').next().unwrap_or_default()
+    }
+
     /// Calls a function about the session `id`. If that fails, the provider ends the session when it is idle.
     async fn tell(&self, run: Run, interface: &'static str, name: &'static str, id: Bytes) {
         let function = Function {
@@ -456,7 +461,7 @@ impl Shared {
                     "did not receive a chunk of a large request",
                 ),
             };
-            Failure::not_started(kind, format!("the provider `{}` {why}", self.target))
+            Failure::not_started(kind, format!("the provider `{}` {why}", self.provider()))
         })
     }
 
@@ -479,6 +484,7 @@ impl Shared {
             caller: run.caller.as_ref().to_owned(),
             idempotent: function.reads && interface != PARTS,
             revision: None,
+            links: None,
             long_poll: interface == WATCH,
             stream: None,
         };

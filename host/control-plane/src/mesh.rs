@@ -22,6 +22,7 @@ mod controllers;
 mod copies;
 mod departures;
 mod details;
+pub(crate) mod earlier;
 mod expiries;
 pub mod homes;
 mod identity;
@@ -75,6 +76,7 @@ use self::controllers::Controllers;
 pub use self::controllers::silence;
 use self::departures::Departures;
 pub use self::details::{Details, UnrecordedStore};
+pub use self::earlier::EarlierSnapshots;
 pub use self::expiries::Expiries;
 use self::homes::Homes;
 pub use self::identity::DuplicateHost;
@@ -156,6 +158,7 @@ pub struct Mesh {
     identity: IdentityState,
     records: RecordsState,
     providers: Providers,
+    earlier: EarlierSnapshots,
     clients: ClientTraffic,
     faults: Faults,
     /// When the certificates and the credentials of the lattice expire.
@@ -244,6 +247,7 @@ impl Mesh {
             expiries: Expiries::default(),
             single_copies: AtomicU64::new(0),
             is_stopping: watch::Sender::default(),
+            earlier: EarlierSnapshots::default(),
         })
     }
 

@@ -6,7 +6,8 @@
 //!
 //! 1. [`stores`] opens the providers, and applies the current step of each move.
 //! 2. [`actors`] loads the current and the new revisions, and [`routes`] loads what the options of routes need.
-//! 3. [`snapshot`] links these parts, and the round swaps the result in. [`scope`] checks links into other apps.
+//! 3. [`snapshot`] links these parts, and the round swaps the result in. [`scope`] checks links into other apps, and
+//!    [`switch`] keeps replaced providers for the running requests of other hosts.
 //! 4. The round starts probes, [`triggers`] and the workers of queues, closes unused providers, and publishes its [`Progress`].
 //!
 //! Providers and actors that already match are kept. Anything that fails becomes a condition and is retried with
@@ -20,6 +21,7 @@ mod snapshot;
 mod space;
 mod store_conditions;
 mod stores;
+mod switch;
 mod triggers;
 mod verbosity;
 
@@ -184,6 +186,9 @@ impl Reconciler {
         }
 
         self.parts.invoker.state.store(Arc::default());
+        if let Some(mesh) = &self.parts.mesh {
+            mesh.earlier_snapshots().clear();
+        }
         drop(self.actors);
         drop(self.routes);
         self.stores.close().await;
@@ -301,7 +306,7 @@ impl Reconciler {
             .await;
         self.actors.compare_links(&desired, &mut found).await;
 
-        let before = self.swap_snapshot(&desired, &mut found);
+        let before = self.swap_snapshot(&applied, &desired, &mut found);
 
         self.start_probes(&desired).await;
         let mut listeners = triggers::listeners(&desired, &self.actors, &self.stores, &mut found);
@@ -350,6 +355,7 @@ impl Reconciler {
         }
 
         let has_applied_moves = self.stores.apply_moves(desired, &self.secrets, found).await;
+        self.stores.follow_moved_stores(desired);
 
         self.stores.locate_providers(applied, desired);
         self.stores.serve_providers(desired);
@@ -360,9 +366,18 @@ impl Reconciler {
     }
 
     /// Puts a snapshot of what is open and loaded into service, and returns the previous one.
-    fn swap_snapshot(&self, desired: &Desired, found: &mut Vec<Condition>) -> Arc<Snapshot> {
+    fn swap_snapshot(
+        &mut self,
+        applied: &Desired,
+        desired: &Desired,
+        found: &mut Vec<Condition>,
+    ) -> Arc<Snapshot> {
+        let snapshot = self
+            .snapshot_builder(desired)
+            .build(desired, &BTreeMap::new(), found);
+        self.keep_earlier_providers(applied, desired, &snapshot);
+
         let Invoker { state, push, .. } = &self.parts.invoker;
-        let snapshot = self.snapshot_builder().build(desired, &BTreeMap::new(), found);
         let before = push.apply(routes::pushing_apps(desired, &self.stores), || {
             state.swap(Arc::new(snapshot))
         });
@@ -381,13 +396,17 @@ impl Reconciler {
         self.actors
             .open_new_servers(desired, &self.stores, &self.secrets)
             .await;
-        self.actors
-            .link_probes(|servers| self.snapshot_builder().build(desired, servers, &mut Vec::new()));
+        self.actors.link_probes(|servers| {
+            self.snapshot_builder(desired)
+                .build(desired, servers, &mut Vec::new())
+        });
         self.actors.probe_canaries(desired, &self.parts.recordings);
     }
 
-    fn snapshot_builder(&self) -> SnapshotBuilder<'_> {
+    fn snapshot_builder(&self, desired: &Desired) -> SnapshotBuilder<'_> {
+        let fingerprints = self.parts.mesh.as_ref().map(|_| switch::fingerprints(desired));
         SnapshotBuilder {
+            fingerprints: fingerprints.unwrap_or_default(),
             parts: &self.parts,
             stores: &self.stores,
             actors: &self.actors,

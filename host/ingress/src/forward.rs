@@ -75,6 +75,7 @@ pub(crate) async fn forward(
         // An actor may not be idempotent even if the HTTP method is (RFC 9110, section 9.2.2).
         idempotent: false,
         revision: remote.revision,
+        links: remote.links,
         long_poll: false,
         stream: None,
     };

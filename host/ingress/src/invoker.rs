@@ -97,6 +97,7 @@ async fn run_elsewhere(remote: &RemoteActor, actor: &ActorName, what: &ActorCall
         interface: SCHEDULE.to_owned(),
         function: "run".to_owned(),
         revision: remote.revision,
+        links: remote.links,
         body: what.to_string().into(),
         deadline: tokio::time::Instant::now() + remote.limits().timeout + REPLY_WAIT,
         hops: 0,

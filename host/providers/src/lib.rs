@@ -120,6 +120,8 @@ pub struct Provider {
     remote_use: Option<Arc<RemoteUse>>,
     /// The backend, if its options can change while it is open.
     adjustable: Adjustable,
+    /// Whether it only passes its calls on to the backend of another provider.
+    is_forwarder: bool,
 }
 
 /// Health and write control of a backend. Clones share both.
@@ -257,17 +259,12 @@ impl Gate {
         }
     }
 
-    /// Replaces the backend with the backend of `other`, and returns the old backend. Returns `None` if their
-    /// capabilities differ.
-    fn replace_backend(&self, other: &Self) -> Option<Backend> {
-        match (self, other) {
-            (Self::KeyValue(gate), Self::KeyValue(other)) => {
-                Some(Backend::KeyValue(gate.replace(other.store())))
-            }
-            (Self::Sql(gate), Self::Sql(other)) => Some(Backend::Sql(gate.replace(other.store()))),
-            (Self::BlobStore(gate), Self::BlobStore(other)) => {
-                Some(Backend::BlobStore(gate.replace(other.store())))
-            }
+    /// Replaces the backend, and returns the old backend. Returns `None` if their capabilities differ.
+    fn replace_backend(&self, new: Backend) -> Option<Backend> {
+        match (self, new) {
+            (Self::KeyValue(gate), Backend::KeyValue(new)) => Some(Backend::KeyValue(gate.replace(new))),
+            (Self::Sql(gate), Backend::Sql(new)) => Some(Backend::Sql(gate.replace(new))),
+            (Self::BlobStore(gate), Backend::BlobStore(new)) => Some(Backend::BlobStore(gate.replace(new))),
             _ => None,
         }
     }
@@ -489,6 +486,7 @@ impl Provider {
             check_interval,
             remote_use: None,
             adjustable: Adjustable::default(),
+            is_forwarder: false,
         }
     }
 
@@ -570,6 +568,7 @@ impl Provider {
             check_interval: self.check_interval,
             remote_use: self.remote_use.clone(),
             adjustable: self.adjustable.clone(),
+            is_forwarder: self.is_forwarder,
         }
     }
 
@@ -578,7 +577,7 @@ impl Provider {
     /// provider cannot be migrated.
     pub fn switch_backend(&self, revision: u64, target: &Self) -> Option<(Self, Self)> {
         let gate = self.guard.gate.as_ref()?;
-        let old = gate.replace_backend(target.guard.gate.as_ref()?)?;
+        let old = gate.replace_backend(target.guard.gate.as_ref()?.store())?;
         self.guard.health.set_custody(target.guard.health.custody());
         let health_checks = gate.health_checks(&self.name, &self.guard.health, target.check_interval);
         let switched = Self {
@@ -590,21 +589,41 @@ impl Provider {
             adjustable: target.adjustable.clone(),
             ..self.with_revision(revision)
         };
-        let old = Self {
-            backend: old,
+        Some((switched, self.with_only(old)))
+    }
+
+    /// Passes all further calls of this provider's users through the gate of `current`, so that they follow its moves. Returns
+    /// the forwarding provider, and the old backend as [`Self::switch_backend`] does.
+    pub fn forward_to(&self, current: &Self) -> Option<(Self, Self)> {
+        let gate = self.guard.gate.as_ref().filter(|_| self.has_own_backend())?;
+        let old = gate.replace_backend(current.backend.clone())?;
+
+        let forwarder = Self {
+            is_forwarder: true,
+            ..self.with_revision(self.revision)
+        };
+        Some((forwarder, self.with_only(old)))
+    }
+
+    /// A provider that only keeps a replaced backend open.
+    fn with_only(&self, backend: Backend) -> Self {
+        Self {
+            backend,
             provided: None,
             health_checks: None,
             ..self.with_revision(self.revision)
-        };
-        Some((switched, old))
+        }
     }
 
-    /// Reuses the open backend of a provider that was about to be closed, for `record`. Returns `None` for the old backend
-    /// of a migration, which has no gate, health checks or custody.
+    /// Whether its gate leads to its own backend. That is not so for a forwarder, nor for the old backend of a migration.
+    pub fn has_own_backend(&self) -> bool {
+        self.health_checks.is_some() && !self.is_forwarder
+    }
+
+    /// Reuses the open backend of a provider that was about to be closed, for `record`, if it [has one](Self::has_own_backend).
     pub fn reopen(&self, record: &ProviderRecord) -> Option<Self> {
-        self.health_checks
-            .as_ref()
-            .map(|_| self.with_revision(record.revision))
+        self.has_own_backend()
+            .then(|| self.with_revision(record.revision))
     }
 
     /// Whether a snapshot still holds the backend, so that an invocation may be using it.
@@ -625,7 +644,9 @@ impl Provider {
         if let Some(provided) = &self.provided {
             provided.release();
         }
-        self.backend.close().await;
+        if !self.is_forwarder {
+            self.backend.close().await;
+        }
     }
 }
 

@@ -30,6 +30,8 @@ pub struct RemoteActor {
     pub idempotent: Arc<[String]>,
     /// The revision of its app, if hosts may run several.
     pub revision: Option<u64>,
+    /// The fingerprint of its app's providers, if the app has any.
+    pub links: Option<u32>,
     /// The revision of its app, for spans.
     pub app_revision: u64,
     /// The hosts that it runs on.

@@ -22,6 +22,8 @@ use crate::routes::Routes;
 pub struct Revisions {
     /// The number of the current revision.
     pub current: u64,
+    /// The fingerprint of the app's providers and of its links to providers, if it has any.
+    pub links: Option<u32>,
     /// The local actors of the other revisions, by revision number.
     pub others: HashMap<u64, HashMap<ActorName, ActorIndex>>,
 }

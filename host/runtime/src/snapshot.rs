@@ -140,6 +140,19 @@ impl Snapshot {
         self.revisions.entry(format!("{app}/")).or_default()
     }
 
+    /// The revisions of the app of the actor `name`.
+    pub fn revisions_of(&self, name: &str) -> Option<&Revisions> {
+        self.revisions.get(&name[..=name.rfind('/')?])
+    }
+
+    /// Whether an app of `before` still exists here, but has other providers or other links to them.
+    pub fn has_other_providers_than(&self, before: &Self) -> bool {
+        before.revisions.iter().any(|(app, before)| {
+            let now = self.revisions.get(app);
+            before.links.is_some() && now.is_some_and(|now| now.links != before.links)
+        })
+    }
+
     /// Splits the calls of an app between two revisions.
     pub fn set_split(&mut self, app: &AppName, split: Split) {
         self.splits.insert(format!("{app}/"), split);
@@ -173,8 +186,7 @@ impl Snapshot {
     /// Finds an actor in the revision of its app that another host has chosen. If that revision is older and no longer
     /// runs here, the current revision is used instead.
     pub fn find_revision(&self, name: &str, revision: Option<u64>) -> Option<ActorIndex> {
-        let known =
-            revision.and_then(|wanted| Some((wanted, self.revisions.get(&name[..=name.rfind('/')?])?)));
+        let known = revision.and_then(|wanted| Some((wanted, self.revisions_of(name)?)));
         let Some((wanted, revisions)) = known else {
             return self.find(name);
         };
@@ -186,8 +198,7 @@ impl Snapshot {
 
     /// Whether another host names a revision of the app of the actor `name` that this snapshot does not have yet.
     pub fn is_behind(&self, name: &str, revision: Option<u64>) -> bool {
-        let known = name.rfind('/').and_then(|end| self.revisions.get(&name[..=end]));
-        known
+        self.revisions_of(name)
             .zip(revision)
             .is_some_and(|(known, wanted)| wanted > known.current && !known.others.contains_key(&wanted))
     }

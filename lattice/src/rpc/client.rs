@@ -97,6 +97,8 @@ pub struct Call {
     pub function: String,
     /// The revision of the target's app, if the caller has chosen one.
     pub revision: Option<u64>,
+    /// The fingerprint of the providers that the target's app has for the caller.
+    pub links: Option<u32>,
     /// The arguments, as CBOR.
     pub body: Bytes,
     /// When the caller gives up.
@@ -567,6 +569,7 @@ impl PendingCall {
             trace: call.trace,
             caller: call.caller,
             revision: None,
+            links: call.links,
             from: None,
             echo_ms: None,
             reply_len_max: None,

@@ -558,6 +558,7 @@ impl Server {
             interface: request.interface,
             function: request.function,
             revision: request.revision,
+            links: request.links,
             body: request.body,
             deadline,
             hops: request.hops,
@@ -842,6 +843,7 @@ mod tests {
             trace: None,
             caller: "default/shop/checkout".to_owned(),
             revision: None,
+            links: None,
             body: Bytes::new(),
         }
     }

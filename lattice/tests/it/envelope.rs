@@ -45,6 +45,7 @@ pub(crate) fn request() -> Request {
         }),
         caller: "default/shop/storefront".to_owned(),
         revision: Some(3),
+        links: None,
         body: arguments.expect("arguments of their types").into(),
     }
 }
@@ -57,6 +58,7 @@ pub(crate) fn front_call() -> Request {
         trace: None,
         caller: "checkout".to_owned(),
         revision: None,
+        links: None,
         ..request()
     }
 }
@@ -85,6 +87,7 @@ pub(crate) fn smallest_request() -> Request {
     Request {
         trace: None,
         revision: None,
+        links: None,
         ..request()
     }
 }
@@ -290,6 +293,7 @@ fn requests() -> impl Strategy<Value = Request> {
             }),
             caller,
             revision,
+            links: revision.map(|revision| revision as u32),
             body: body.into(),
         }
     })

@@ -228,6 +228,7 @@ pub(crate) fn call(function: &str, body: Bytes, ttl: Duration, stream: Option<Bi
         caller: "default/test/caller".to_owned(),
         idempotent: false,
         revision: None,
+        links: None,
         long_poll: false,
         stream,
     }

@@ -467,6 +467,7 @@ pub(crate) fn invocation(interface: &str, function: &str, body: Bytes) -> Invoca
         interface: interface.to_owned(),
         function: function.to_owned(),
         revision: None,
+        links: None,
         body,
         deadline: Instant::now() + Duration::from_secs(30),
         hops: 0,

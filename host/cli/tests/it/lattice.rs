@@ -16,6 +16,7 @@ mod recovery;
 mod regions;
 mod running_requests;
 mod start_and_stop;
+mod switches;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -113,6 +114,7 @@ async fn callees_host_denies_calls_from_apps_without_allow_from() {
             caller: caller.to_owned(),
             idempotent: false,
             revision: None,
+            links: None,
             long_poll: false,
             stream: None,
         };
@@ -182,6 +184,7 @@ routes:
             caller: caller.to_owned(),
             idempotent: false,
             revision: None,
+            links: None,
             long_poll: false,
             stream: None,
         };

@@ -48,6 +48,7 @@ pub(crate) mod guests {
     pub(crate) const CHOOSER: &str = "chooser";
     pub(crate) const COMMAND: &str = "command";
     pub(crate) const CONFIG: &str = "config";
+    pub(crate) const COUNTER: &str = "counter";
     pub(crate) const ECHO: &str = "echo";
     pub(crate) const FAULT: &str = "fault";
     pub(crate) const FETCH: &str = "fetch";

@@ -153,6 +153,7 @@ pub fn api_call(target: &str, caller: &str) -> Call {
         caller: caller.to_owned(),
         idempotent: false,
         revision: None,
+        links: None,
         long_poll: false,
         stream: None,
     }

@@ -168,6 +168,7 @@ async fn pass(remote: &RemoteActor, span: &Span, invocation: Invocation) -> Resu
     let call = Call {
         idempotent: remote.is_idempotent(&invocation.interface, &invocation.function),
         revision: remote.revision,
+        links: None,
         long_poll: false,
         target: invocation.target,
         interface: invocation.interface,

@@ -91,6 +91,9 @@ pub struct Details {
     /// Whether it has yet to compile, for the first time since its start, the actors that it would take over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_takeovers: bool,
+    /// Whether it runs requests that began before its last change of providers. Versions up to 0.5 do not report it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_earlier_requests: bool,
     /// The names in its certificates of `--tls`, if it listens for HTTPS. Versions up to 0.4 do not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_names: Option<Vec<String>>,

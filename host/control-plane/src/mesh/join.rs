@@ -379,6 +379,7 @@ impl Mesh {
             },
             starting_at: (!progress.has_started).then_some(progress.applied.0),
             lacks_takeovers: !links.components.has_ended_backlog(),
+            has_earlier_requests: self.earlier.has_requests(),
             conditions: progress.all_conditions().len(),
             store: Some(position.store).filter(|store| !store.is_empty()),
             refuses: self.records().refused(),
@@ -447,7 +448,10 @@ impl Participant {
                     }
                     Err(broadcast::error::RecvError::Closed) => break,
                 },
-                _ = again.tick() => self.mesh.clients.continuations.sweep(),
+                _ = again.tick() => {
+                    self.mesh.clients.continuations.sweep();
+                    self.mesh.earlier.drop_unneeded(&self.mesh.members());
+                }
                 _ = stopping.changed() => {}
                 moved = progress.changed() => if moved.is_err() { break },
             }

@@ -17,7 +17,7 @@ use weft_remote::{External, LatticeMessaging, Provided, Remote};
 use weft_runtime::group::{Among, HostGroup};
 
 use super::homes::Homes;
-use super::{LatticeView, Mesh, ProviderLocation, ServedProvider};
+use super::{EarlierSnapshots, LatticeView, Mesh, ProviderLocation, ServedProvider};
 use crate::condition::Condition;
 use crate::desired::Desired;
 
@@ -38,8 +38,12 @@ pub trait Participation: LatticeView {
     /// Accepts the calls of other hosts for the namespaces in `desired`.
     fn serve_namespaces<'a>(&'a self, desired: &'a Desired) -> BoxFuture<'a, ()>;
 
-    /// Serves these providers to other hosts, and stops serving all others.
-    fn serve_providers(&self, providers: HashMap<String, ServedProvider>);
+    /// Serves these providers to other hosts, and stops serving all others. Calls of a provider with `None` fail at once, and
+    /// calls of any other name wait, because this host may be about to open that provider.
+    fn serve_providers(&self, providers: HashMap<String, Option<ServedProvider>>);
+
+    /// The snapshots that this host keeps for the requests of other hosts.
+    fn earlier_snapshots(&self) -> &EarlierSnapshots;
 
     /// Connects to a remote provider or, with `is_target`, to the target store of the provider's move.
     ///
@@ -122,8 +126,12 @@ impl Participation for Mesh {
         self.serve_namespaces(desired).boxed()
     }
 
-    fn serve_providers(&self, providers: HashMap<String, ServedProvider>) {
+    fn serve_providers(&self, providers: HashMap<String, Option<ServedProvider>>) {
         self.providers().serve_providers(providers);
+    }
+
+    fn earlier_snapshots(&self) -> &EarlierSnapshots {
+        &self.earlier
     }
 
     fn use_provider(

@@ -36,8 +36,8 @@ pub enum ProviderLocation {
 pub(super) struct Providers {
     /// The remote providers that this host uses. An entry is removed after its `RemoteUse` is dropped.
     used: Mutex<Vec<(Weak<RemoteUse>, Remote, ProviderLocation)>>,
-    /// The providers that this host serves, by full name.
-    served: ArcSwap<HashMap<String, ServedProvider>>,
+    /// The providers that this host serves, by full name, with `None` for those that it knows and does not serve.
+    served: ArcSwap<HashMap<String, Option<ServedProvider>>>,
 }
 
 /// A provider of this host that others may use.
@@ -49,8 +49,7 @@ pub struct ServedProvider {
     pub record: Arc<ProviderRecord>,
 }
 
-/// The name under which hosts call the target store of a migration. The target needs a distinct name, because the same
-/// host may still serve the old store, on another backend, under the provider's name.
+/// The name under which hosts call one store of a provider. During a move or a switch, a host can serve two of them.
 pub(crate) fn store_name(provider: &str, backend: &str) -> String {
     format!("{provider}~{backend}")
 }
@@ -111,7 +110,9 @@ impl SharedProviders<'_> {
             .ok_or("the provider is on another host, and this host has not joined the lattice yet")?;
         let name = &record.name;
         let store = store_name(name.name(), &record.backend);
-        let own = if is_target { &store } else { name.name() };
+        // Weft 0.1 knows only the provider's name, and its records name no home.
+        let names_store = is_target || matches!(at, ProviderLocation::Host(Some(_)));
+        let own = if names_store { &store } else { name.name() };
         let parts = [name.namespace(), name.app(), own];
         let remote = Remote::new(
             joined.client().clone(),
@@ -181,18 +182,23 @@ impl SharedProviders<'_> {
     }
 
     /// Serves these providers to other hosts, and stops serving all others.
-    pub(crate) fn serve_providers(self, providers: HashMap<String, ServedProvider>) {
+    pub(crate) fn serve_providers(self, providers: HashMap<String, Option<ServedProvider>>) {
         self.mesh.providers.served.store(Arc::new(providers));
     }
 
     /// A provider of this host.
     pub(crate) fn served_provider(self, name: &str) -> Option<ServedProvider> {
-        self.mesh.providers.served.load().get(name).cloned()
+        self.mesh.providers.served.load().get(name)?.clone()
+    }
+
+    /// Whether this host has applied a record with that provider, whether or not it serves the provider.
+    pub(super) fn knows(self, name: &str) -> bool {
+        self.mesh.providers.served.load().contains_key(name)
     }
 
     /// Releases what providers hold for a host that has gone.
     pub(super) fn provider_user_gone(self, peer: &Address) {
-        for served in self.mesh.providers.served.load().values() {
+        for served in self.mesh.providers.served.load().values().flatten() {
             served.provided.peer_gone(peer);
         }
     }

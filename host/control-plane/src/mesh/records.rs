@@ -144,6 +144,7 @@ pub(super) fn records_call(mesh: &Mesh, function: &str, body: Bytes, wait: Durat
         caller: mesh.name.to_string(),
         idempotent: true,
         revision: None,
+        links: None,
         long_poll: true,
         stream: None,
     }

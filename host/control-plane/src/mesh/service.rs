@@ -52,8 +52,10 @@ pub(super) const DESCRIPTIONS: &str = "weft:host/descriptions@1.0.0";
 /// How long a denied call waits for this host's records to catch up with the caller's. Changes arrive within
 /// milliseconds.
 const STALE_RECORDS_WAIT: Duration = Duration::from_millis(500);
-/// How long a call waits for a revision that its caller has already. Opening the revision's providers can take seconds.
+/// How long a call waits for a revision or a provider that its caller has already. Opening a provider can take seconds.
 const REVISION_WAIT: Duration = Duration::from_secs(10);
+/// How long a call waits for links that this host does not know. The wait is short, because they may also be old.
+const LINKS_WAIT: Duration = Duration::from_secs(1);
 /// How often a waiting call checks the records.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -192,10 +194,15 @@ impl HostService {
     }
 
     async fn provider(&self, invocation: rpc::Invocation) -> Result<Bytes, Failure> {
+        let is_unknown = || !self.mesh.providers().knows(&invocation.target);
+        self.wait_while_behind(&invocation, REVISION_WAIT, is_unknown)
+            .await;
+
         let served = retry_while_denied(invocation.deadline, || {
             let served = self.mesh.providers().served_provider(&invocation.target);
             let served = served.ok_or_else(|| {
-                let detail = format!("the provider {} is not open on this host", invocation.target);
+                let provider = invocation.target.split('~').next().unwrap_or_default();
+                let detail = format!("the provider {provider} is not open on this host");
                 Failure::not_started(FailureKind::Unavailable, detail)
             })?;
             served.may_be_used_by(&invocation.caller)?;
@@ -254,31 +261,68 @@ impl HostService {
                 .load()
                 .is_behind(&invocation.target, invocation.revision)
         };
+        self.wait_while_behind(invocation, REVISION_WAIT, is_behind).await;
+    }
+
+    /// Waits until this host knows the links that a call names, unless they belong to an earlier revision.
+    async fn wait_for_links(&self, invocation: &rpc::Invocation, links: u32) {
+        let is_behind = || {
+            let state = self.state.load();
+            let may_be_newer = state.revisions_of(&invocation.target).is_some_and(|known| {
+                known.links != Some(links) && invocation.revision.is_none_or(|named| named >= known.current)
+            });
+            may_be_newer && !self.mesh.earlier.knows(&invocation.target, links)
+        };
+        self.wait_while_behind(invocation, LINKS_WAIT, is_behind).await;
+    }
+
+    /// Waits for up to `wait_max` while this host `is_behind` the caller, and can still catch up.
+    async fn wait_while_behind(
+        &self,
+        invocation: &rpc::Invocation,
+        wait_max: Duration,
+        is_behind: impl Fn() -> bool,
+    ) {
         if !is_behind() {
             return;
         }
 
-        // Half of the time is left for another host.
+        // Half of the time is left for another host, or for the operation.
         let now = tokio::time::Instant::now();
-        let until = now + REVISION_WAIT.min(invocation.deadline.saturating_duration_since(now) / 2);
+        let until = now + wait_max.min(invocation.deadline.saturating_duration_since(now) / 2);
         while is_behind() && self.mesh.staleness().is_none() && tokio::time::Instant::now() < until {
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 
-    /// Like [`Self::find`] in the current snapshot, but also checks that the caller may call the actor.
+    /// Like [`Self::find`] in the snapshot with the caller's providers. The current snapshot must allow the call.
     async fn find_allowed(
         &self,
         invocation: &rpc::Invocation,
     ) -> Result<(Arc<Snapshot>, ActorIndex), Failure> {
+        let links = invocation.links.filter(|_| invocation.origin == CallOrigin::Host);
         self.wait_for_revision(invocation).await;
+        if let Some(links) = links {
+            self.wait_for_links(invocation, links).await;
+        }
+
         let allowed = retry_while_denied(invocation.deadline, || {
             let state = self.state.load_full();
             let at = self.find(&state, invocation)?;
             may_call(state.actor(at), &invocation.caller)?;
             Ok((state, at))
         });
-        allowed.await
+        let (current, at) = allowed.await?;
+
+        let current_links = || current.revisions_of(&invocation.target)?.links;
+        let earlier = links
+            .filter(|links| Some(*links) != current_links())
+            .and_then(|links| {
+                let state = self.mesh.earlier.callable(&invocation.target, links)?;
+                let at = state.find_revision(&invocation.target, invocation.revision)?;
+                Some((state, at))
+            });
+        Ok(earlier.unwrap_or((current, at)))
     }
 
     /// Starts the span of a call that has arrived.

@@ -45,6 +45,8 @@ pub(super) struct SnapshotBuilder<'a> {
     pub secrets: &'a OpenSecrets,
     pub quotas: &'a Quotas,
     pub addresses: &'a Addresses,
+    /// The fingerprints of the providers of apps, in a lattice.
+    pub fingerprints: HashMap<AppName, u32>,
 }
 
 impl SnapshotBuilder<'_> {
@@ -134,7 +136,9 @@ impl SnapshotBuilder<'_> {
         for (app, record) in &desired.apps {
             // Other hosts may know of a rollout before this one does.
             if self.parts.mesh.is_some() || desired.rollouts.contains_key(app) {
-                state.revisions_mut(app).current = record.revision;
+                let revisions = state.revisions_mut(app);
+                revisions.current = record.revision;
+                revisions.links = self.fingerprints.get(app).copied();
             }
         }
         for (_, revision) in &self.actors.rollouts().ended {
@@ -370,6 +374,7 @@ impl SnapshotBuilder<'_> {
             description: self.actors.descriptions().get(record).cloned(),
             info: info.clone(),
             revision,
+            links: self.fingerprints.get(&name.app_name()).copied(),
             app_revision,
             near: None,
         };

@@ -1,7 +1,8 @@
 //! Owns the providers that are open on this host. Nothing else opens, replaces or closes the files that actors use.
 //!
 //! An open provider is in one of three states. It is *in use* from its [`opening`] on. It is a *target* while one of the
-//! [`moves`] fills it. It is *retiring* from the moment it is no longer desired until its last invocation ends.
+//! [`moves`] fills it. It is *retiring* from the moment it is no longer desired until its last invocation ends, on any
+//! host. [`replaced`] keeps the invocations of such a provider working.
 //!
 //! For embedded stores, [`custody`] decides whether a file may be served, [`files`] replaces files, and [`abandoned`] reports
 //! those that were left behind.
@@ -13,13 +14,15 @@ mod files;
 mod moves;
 mod opening;
 mod regions;
+mod replaced;
 mod server_checks;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use weft_compose::ProviderName;
+use weft_compose::capability::is_single_host;
 use weft_compose::migration::Step;
 use weft_compose::record::ProviderRecord;
 use weft_providers::{Guard, LatticeContext, Provider, data_path};
@@ -30,6 +33,7 @@ pub use self::files::{Replacement, refuse_during_move};
 pub use self::moves::CopyTrackedWrites;
 pub(super) use self::opening::Opening;
 pub(super) use self::regions::apps_with_standbys;
+use self::replaced::Replaced;
 pub(super) use self::server_checks::ServerChecks;
 use super::Parts;
 use crate::desired::Desired;
@@ -49,6 +53,10 @@ pub(super) struct OpenStores {
     providers: HashMap<ProviderName, OpenProvider>,
     /// Providers that are no longer desired, until their last invocation has ended. Their files can't be opened twice.
     retiring: Vec<OpenProvider>,
+    /// The providers that this round has replaced.
+    replaced: Replaced,
+    /// The replaced providers that other hosts may still call, oldest first.
+    kept_for_others: Vec<(ProviderRecord, Weak<Provider>)>,
     /// The backend that each provider had on this host before its last move.
     former_backends: HashMap<ProviderName, String>,
     /// The targets of moves.
@@ -74,6 +82,8 @@ impl OpenStores {
             copier: parts.copier.clone(),
             providers: HashMap::new(),
             retiring: Vec::new(),
+            replaced: Replaced::default(),
+            kept_for_others: Vec::new(),
             former_backends: HashMap::new(),
             targets: BTreeMap::new(),
             copied_files: BTreeSet::new(),
@@ -129,27 +139,42 @@ impl OpenStores {
         view.map(|view| view.context()).unwrap_or_default()
     }
 
-    /// Serves the open providers to other hosts.
+    /// Serves the open providers to other hosts. A later entry for a name replaces an earlier one.
     pub(super) fn serve_providers(&self, desired: &Desired) {
         let Some(mesh) = &self.mesh else { return };
-        let served = |(name, (open, provider)): (&ProviderName, &(ProviderRecord, Arc<Provider>))| {
+        let served = |(open, provider): &OpenProvider| {
             let provided = provider.provided.clone()?;
             // The desired record decides who may use it, even while the backend of the previous record is open.
-            let record = desired.providers.get(name).cloned();
-            let record = record.unwrap_or_else(|| Arc::new(open.clone()));
-            let store = store_name(name.as_str(), &open.backend);
-            Some((
-                name.as_str().to_owned(),
-                store,
-                ServedProvider { provided, record },
-            ))
+            let record = desired.providers.get(&open.name).cloned().unwrap_or_else(|| {
+                Arc::new(ProviderRecord {
+                    allow_from: Vec::new(),
+                    ..open.clone()
+                })
+            });
+            let store = store_name(open.name.as_str(), &open.backend);
+            Some((open.name.to_string(), store, ServedProvider { provided, record }))
         };
 
         let mut all = HashMap::new();
-        for (name, store, open) in self.providers.iter().filter_map(served) {
-            // Hosts that have switched to this store keep calling it by the name that it had as a move target.
-            all.insert(store, open.clone());
-            // They also continue their uploads under that name after the next move, unless a new target needs it.
+        let embedded = desired
+            .providers
+            .values()
+            .filter(|record| is_single_host(&record.backend));
+        for record in embedded.filter(|_| !self.withheld.waits_for_close) {
+            all.insert(store_name(record.name.as_str(), &record.backend), None);
+            all.insert(record.name.to_string(), None);
+        }
+
+        let kept = self.kept_for_others.iter();
+        let kept = kept.filter_map(|(record, provider)| served(&(record.clone(), provider.upgrade()?)));
+        for (name, store, open) in kept {
+            all.insert(store, Some(open.clone()));
+            all.insert(name, Some(open));
+        }
+
+        for (name, store, open) in self.providers.values().filter_map(served) {
+            all.insert(store, Some(open.clone()));
+            // Hosts continue their uploads under the name of the store before a move, unless a new target needs it.
             let provider = &open.record.name;
             let migration = desired
                 .migrations
@@ -160,13 +185,13 @@ impl OpenStores {
                     migration.to.backend != *former || migration.step == Step::Switched
                 })
             {
-                all.insert(store_name(&name, former), open.clone());
+                all.insert(store_name(&name, former), Some(open.clone()));
             }
-            all.insert(name, open);
+            all.insert(name, Some(open));
         }
 
-        for (_, store, target) in self.targets.iter().filter_map(served) {
-            all.insert(store, target);
+        for (_, store, target) in self.targets.values().filter_map(served) {
+            all.insert(store, Some(target));
         }
         mesh.serve_providers(all);
     }

@@ -50,6 +50,7 @@ pub(super) async fn run(
         caller: caller.actor.name.as_str().to_owned(),
         idempotent: callee.is_idempotent(interface, function),
         revision: callee.revision,
+        links: callee.links,
         long_poll: false,
         stream: None,
     };

@@ -265,6 +265,7 @@ async fn one_call(
         caller: "default/sim/caller".to_owned(),
         idempotent,
         revision: None,
+        links: None,
         long_poll: false,
         stream: None,
     };

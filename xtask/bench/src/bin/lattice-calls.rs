@@ -120,6 +120,7 @@ impl Way {
                     caller: "default/far/caller".to_owned(),
                     idempotent: false,
                     revision: None,
+                    links: None,
                     long_poll: false,
                     stream: None,
                 };

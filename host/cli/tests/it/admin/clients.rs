@@ -231,6 +231,7 @@ fn sum() -> Request {
         trace: None,
         caller: "a test".to_owned(),
         revision: None,
+        links: None,
         body: Bytes::from_static(&[0x83, 0x01, 0x82, 0x02, 0x03, 0x80]),
     }
 }

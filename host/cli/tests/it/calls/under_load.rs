@@ -73,6 +73,7 @@ impl Caller {
             caller: "default/calls/caller".to_owned(),
             idempotent: false,
             revision: None,
+            links: None,
             long_poll: false,
             stream: None,
         };

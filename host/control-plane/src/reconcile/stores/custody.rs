@@ -24,8 +24,9 @@ use weft_compose::store::StoreIdentity;
 use weft_compose::{Capability, ProviderName};
 use weft_lattice::control::ControlStore;
 use weft_providers::custody::{Custody, OpenFile, incomplete_marker, may_be_incomplete};
-use weft_providers::{Provider, ProviderError, data_path, has_data, identity};
+use weft_providers::{Gate, Provider, ProviderError, data_path, has_data, identity, reserve};
 
+use super::replaced::is_abandoned;
 use super::{OpenStores, is_same_store, moves};
 use crate::desired::Desired;
 use crate::mesh::Confirmer;
@@ -62,6 +63,7 @@ impl OpenStores {
         });
         for (name, custody) in names.collect::<Vec<_>>() {
             custody.revoke();
+            self.replaced.must_close = true;
             if let Some(open) = self.providers.remove(&name) {
                 self.retire(open);
             }
@@ -102,7 +104,9 @@ impl OpenStores {
         if is_single_host(&record.backend)
             && mesh.is_some_and(|mesh| mesh.homes().is_home(record) == Some(false))
         {
-            return true;
+            // After a plain deploy of another backend, running requests finish on this store.
+            let is_moving = provider.guard.gate.as_ref().is_some_and(Gate::is_migrating);
+            return open.backend == record.backend || is_moving || is_abandoned(desired, open);
         }
         let Some(file) = custody.file().filter(|_| is_same_store(mesh, open, record)) else {
             return false;
@@ -130,6 +134,7 @@ impl OpenStores {
         let refused = |reason| Ok(Err(ProviderError::refused(record, reason)));
         if path.as_deref().is_some_and(|path| self.has_open_file(path)) {
             self.withheld.waits_for_close = true;
+            self.replaced.must_close = true;
             return refused("the previous store on this host is still being read".to_owned());
         }
         let Some(checks) = &self.checks else {
@@ -162,6 +167,7 @@ impl OpenStores {
         );
         let shown = path.clone();
         let open = move || {
+            let _room = reserve::borrow_for_opening(&folder);
             let (provider, file) = open_file(&opened, &folder, &path, binding, recorded)?;
             provider
                 .guard

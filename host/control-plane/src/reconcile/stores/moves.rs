@@ -201,6 +201,7 @@ impl OpenStores {
             Step::Copying => {
                 self.open_target(desired, secrets, &open, record).await?;
                 if writes_here && self.passes.get(name) != Some(&record.pass) {
+                    self.gather_writers(&open, &provider).await?;
                     if !gate.track_writes().await {
                         return Err(writes_running());
                     }
@@ -278,10 +279,13 @@ impl OpenStores {
             None => {}
         }
 
-        let is_it = |(open, _): &(ProviderRecord, Arc<Provider>)| {
-            has_files(&wanted.backend) && is_same_store(self.mesh.as_deref(), open, &wanted)
+        let is_it = |(open, provider): &(ProviderRecord, Arc<Provider>)| {
+            has_files(&wanted.backend)
+                && !provider.is_remote()
+                && is_same_store(self.mesh.as_deref(), open, &wanted)
         };
         if self.retiring.iter().any(is_it) {
+            self.replaced.must_close = true;
             return Err("the previous store on this host is still being read".to_owned());
         }
 

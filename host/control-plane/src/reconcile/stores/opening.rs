@@ -152,6 +152,11 @@ impl OpenStores {
             hand_over_jobs(serving, &old, &provider).await;
         }
 
+        // A new secret leaves the record as it is, and switches all hosts at once.
+        if old_record != *record {
+            self.note_replaced(&old_record, &old);
+        }
+
         // Running invocations end on the previous one, which is then closed.
         tracing::info!(provider = %record.name, revision = record.revision, "the provider was reopened");
         self.retire((old_record, old));

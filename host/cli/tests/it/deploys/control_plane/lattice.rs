@@ -16,7 +16,7 @@ use weft_compose::{ActorName, ActorRecord, HostName, ProviderName, ProviderRecor
 use weft_control_plane::condition::Condition;
 use weft_control_plane::desired::Desired;
 use weft_control_plane::mesh::{
-    Details, LatticeView, Member, Participation, ProviderLocation, ServedProvider,
+    Details, EarlierSnapshots, LatticeView, Member, Participation, ProviderLocation, ServedProvider,
 };
 use weft_control_plane::progress::Progress;
 use weft_lattice::rpc::Locality;
@@ -44,6 +44,7 @@ pub(super) struct ScriptedLattice {
     name: HostName,
     script: Arc<Mutex<Script>>,
     progress: watch::Receiver<Progress>,
+    earlier: EarlierSnapshots,
 }
 
 impl ScriptedLattice {
@@ -70,6 +71,7 @@ impl ScriptedLattice {
         };
         Self {
             name: "a".parse().unwrap(),
+            earlier: EarlierSnapshots::default(),
             script: Arc::new(Mutex::new(script)),
             progress,
         }
@@ -81,6 +83,7 @@ impl ScriptedLattice {
             name: name.parse().unwrap(),
             script: self.script.clone(),
             progress: self.progress.clone(),
+            earlier: EarlierSnapshots::default(),
         })
     }
 
@@ -248,7 +251,11 @@ impl Participation for ScriptedLattice {
         ready(()).boxed()
     }
 
-    fn serve_providers(&self, _: HashMap<String, ServedProvider>) {}
+    fn serve_providers(&self, _: HashMap<String, Option<ServedProvider>>) {}
+
+    fn earlier_snapshots(&self) -> &EarlierSnapshots {
+        &self.earlier
+    }
 
     fn use_provider(
         &self,

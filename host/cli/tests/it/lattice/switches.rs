@@ -1,0 +1,223 @@
+//! A request keeps the stores that it began with on every host that it reaches, and follows a store that has moved.
+#![expect(clippy::print_stdout, reason = "a failure must show which switch was running")]
+
+use futures::future::join_all;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use weft_servers::{Azure, Nats, Postgres, Redis, S3, eventually};
+
+use crate::support::guests::COUNTER;
+use crate::support::lattice::{Lattice, component};
+use crate::support::{AppFile, Weft, assert_all_ok, under_requests};
+
+const TABLE: &str = "CREATE TABLE counts (name TEXT PRIMARY KEY, n BIGINT)";
+/// The backends of keys, rows and objects. The homes differ, so that the caller and the callee each reach some on another host.
+const IN_FILES: [&str; 3] = ["redb, host: h1", "sqlite, host: h2", "fs, host: h1"];
+const IN_MEMORY: [&str; 3] = ["memory, host: h2", "sqlite, host: h2", "memory, host: h2"];
+
+/// The providers are named `keys`, `rows` and `files`, each followed by `suffix`. `more` has further providers.
+fn app_with([keys, rows, files]: [&str; 3], suffix: &str, more: &str) -> AppFile {
+    let actor = format!(
+        "{{ component: {}, limits: {{ timeout: 10m }}, links: {{ test:counter/counts: {{ actor: back }}, \
+        wasi:keyvalue: {{ provider: keys{suffix} }}, weft:sql: {{ provider: rows{suffix} }}, wasi:blobstore: {{ provider: files{suffix} }} }} }}",
+        component(COUNTER)
+    );
+    AppFile::new(&format!(
+        "
+apiVersion: weft/v1
+name: app
+actors: {{ front: {actor}, back: {actor} }}
+routes: [{{ actor: front }}]
+providers:
+  keys{suffix}: {{ capability: key-value, backend: {keys} }}
+  rows{suffix}: {{ capability: sql, backend: {rows} }}
+  files{suffix}: {{ capability: blob-store, backend: {files} }}
+  {more}
+"
+    ))
+}
+
+fn app(backends: [&str; 3]) -> AppFile {
+    app_with(backends, "", "")
+}
+
+fn at(backend: &str, url: &str) -> String {
+    format!("{backend}, config: {{ url: '{url}' }}")
+}
+
+/// A lattice in which `back` runs only on h2.
+async fn lattice_of(hosts: usize, app: &AppFile) -> Lattice {
+    let lattice = Lattice::on(
+        Nats::start_with_jetstream(""),
+        hosts,
+        &["--body-pause", "10m"],
+        &[],
+    )
+    .await;
+    lattice.deploy(app).await;
+    lattice.place("back", "h2").await;
+
+    lattice.cli(&["sql", "app", TABLE]);
+    lattice
+}
+
+fn postgres() -> Postgres {
+    let server = Postgres::start();
+    server.run(TABLE);
+    server
+}
+
+/// Begins a request that has used its stores once, and goes on when it gets its body.
+async fn begin(host: &Weft) -> TcpStream {
+    let counted = || host.log().matches("has counted once").count();
+    let before = counted();
+
+    let mut stream = TcpStream::connect(host.http).await.unwrap();
+    let head = b"POST /tell HTTP/1.0\r\ncontent-length: 1\r\n\r\n";
+    stream.write_all(head).await.unwrap();
+    eventually("the request has counted once", async || counted() > before).await;
+    stream
+}
+
+async fn assert_finishes(mut request: TcpStream, during: &[&str]) {
+    request.write_all(b"x").await.unwrap();
+
+    let mut response = String::new();
+    request.read_to_string(&mut response).await.unwrap();
+    assert!(response.ends_with("counted"), "{during:?}: {response}");
+}
+
+/// Runs a command while each host has a long request and a series of short ones. None of them may fail.
+async fn switch(lattice: &Lattice, command: &[&str]) {
+    let long = join_all(lattice.hosts.iter().map(begin)).await;
+    let switching = async {
+        lattice.hosts[0].cli(command).await;
+        lattice.settle().await;
+    };
+
+    println!("{command:?}");
+    assert_all_ok(&under_requests(&lattice.hosts, "/", switching).await.1);
+    for request in long {
+        assert_finishes(request, command).await;
+    }
+}
+
+/// Switches from each set of backends with homes to `shared`, and back.
+async fn switch_every_pair(lattice: &Lattice, shared: [&str; 3]) {
+    for backends in [shared, IN_MEMORY, shared, IN_FILES] {
+        println!("to {backends:?}");
+        switch(lattice, &["deploy", &app(backends).arg()]).await;
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_request_fails_when_a_deploy_swaps_a_backend_with_a_home_and_one_without() {
+        let (redis, postgres, nats) = (Redis::start(), postgres(), Nats::start_with_jetstream(""));
+        let rows = at("postgres", &postgres.url());
+        let own_nats = at("nats", &nats.url());
+        let lattice = lattice_of(2, &app(IN_FILES)).await;
+
+        switch_every_pair(&lattice, [&at("redis", &redis.url()), &rows, &own_nats]).await;
+        switch_every_pair(&lattice, [&own_nats, &rows, "nats"]).await;
+        switch_every_pair(&lattice, ["nats", &rows, "nats"]).await;
+    }
+
+    #[tokio::test]
+    async fn no_request_fails_during_a_rollback_a_new_link_or_a_new_name_of_a_provider() {
+        let (redis, postgres) = (Redis::start(), postgres());
+        let shared = [
+            &*at("redis", &redis.url()),
+            &*at("postgres", &postgres.url()),
+            "nats",
+        ];
+        let lattice = lattice_of(2, &app(IN_FILES)).await;
+
+        switch(&lattice, &["deploy", &app(shared).arg()]).await;
+        switch(&lattice, &["rollback", "app"]).await;
+
+        let spare = "spare: { capability: key-value, backend: redb, host: h2 }";
+        switch(&lattice, &["deploy", &app_with(IN_FILES, "", spare).arg()]).await;
+
+        // Each link changes separately, so only the requests from before both changes count in one store.
+        let long = join_all(lattice.hosts.iter().map(begin)).await;
+        for actor in ["front", "back"] {
+            lattice.cli(&["link", "put", actor, "wasi:keyvalue", "--to", "spare"]);
+        }
+        lattice.settle().await;
+        for request in long {
+            assert_finishes(request, &["link", "put"]).await;
+        }
+
+        switch(&lattice, &["deploy", &app_with(shared, "-renamed", "").arg()]).await;
+        switch(&lattice, &["deploy", &app(IN_FILES).arg()]).await;
+    }
+
+    #[tokio::test]
+    async fn running_request_follows_its_stores_through_two_copies() {
+        let (redis, postgres) = (Redis::start(), Postgres::start());
+        let shared = [
+            &*at("redis", &redis.url()),
+            &*at("postgres", &postgres.url()),
+            "nats",
+        ];
+        let lattice = lattice_of(2, &app(IN_FILES)).await;
+
+        let long = join_all(lattice.hosts.iter().map(begin)).await;
+        switch(&lattice, &["deploy", &app(shared).arg(), "--copy"]).await;
+        switch(&lattice, &["deploy", &app(IN_FILES).arg(), "--copy", "--replace"]).await;
+
+        for request in long {
+            assert_finishes(request, &["both copies"]).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn running_request_follows_its_stores_when_their_home_is_drained_and_stopped() {
+        let on_third = app(["redb, host: h3", "sqlite, host: h3", "fs, host: h3"]);
+        let mut lattice = lattice_of(3, &on_third).await;
+        let long = join_all(lattice.hosts[..2].iter().map(begin)).await;
+
+        let drain = ["drain", "h3", "--move-data"];
+        assert_all_ok(
+            &under_requests(&lattice.hosts[..2], "/", lattice.hosts[0].cli(&drain))
+                .await
+                .1,
+        );
+        lattice.hosts.remove(2).stop();
+
+        for request in long {
+            assert_finishes(request, &drain).await;
+        }
+    }
+}
+
+mod services {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_request_fails_when_a_deploy_swaps_local_objects_and_those_in_a_cloud() {
+        let (s3, azure) = (S3::start(), Azure::start());
+        let on_s3 = format!(
+            "s3, config: {{ bucket: {}, endpoint: '{}', accessKeyId: {}, secretAccessKey: {} }}",
+            S3::BUCKET,
+            s3.url(),
+            S3::ID,
+            S3::KEY
+        );
+        let on_azure = format!(
+            "azure, config: {{ bucket: {}, endpoint: '{}', account: {}, accessKey: '{}' }}",
+            Azure::CONTAINER,
+            azure.url(),
+            Azure::ACCOUNT,
+            Azure::KEY
+        );
+        let lattice = lattice_of(2, &app(IN_FILES)).await;
+
+        for files in [on_s3, on_azure] {
+            switch_every_pair(&lattice, ["nats", IN_FILES[1], &files]).await;
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Keeps running requests working after their provider has been replaced or removed.
+//!
+//! Such a request finishes on the old store, and the store's home serves it to other hosts meanwhile. If the data has moved,
+//! the old store would lose the request's writes. The old provider then forwards its calls to the current one.
+
+use std::sync::Arc;
+
+use weft_compose::capability::is_single_host;
+use weft_compose::migration::BackendConfig;
+use weft_compose::record::ProviderRecord;
+use weft_providers::Provider;
+
+use super::moves::writes_running;
+use super::{OpenProvider, OpenStores, is_same_store};
+use crate::desired::Desired;
+
+/// What a round has taken out of use.
+#[derive(Default)]
+pub(crate) struct Replaced {
+    /// Each of them counts as a user of its backend, and keeps the backend open.
+    pub providers: Vec<Arc<Provider>>,
+    /// Whether a file has to be closed soon, because this host has lost its custody, or has to open it again.
+    pub must_close: bool,
+}
+
+/// Whether a copy has left the store of `record`, which therefore lacks later writes.
+pub(super) fn is_abandoned(desired: &Desired, record: &ProviderRecord) -> bool {
+    let app = desired.apps.get(&record.name.app_name());
+    app.is_some_and(|app| app.abandoned.iter().any(|store| store.is_named_by(record)))
+}
+
+impl OpenStores {
+    /// Keeps a provider that goes out of use for the requests of other hosts.
+    pub(super) fn note_replaced(&mut self, record: &ProviderRecord, provider: &Provider) {
+        let user = Arc::new(provider.with_revision(provider.revision));
+        self.kept_for_others.push((record.clone(), Arc::downgrade(&user)));
+        self.replaced.providers.push(user);
+    }
+
+    /// Returns the providers that this round has replaced, and those that it will remove from apps that remain.
+    pub(crate) fn take_replaced(&mut self, desired: &Desired) -> Replaced {
+        let is_removed = |(record, _): &&OpenProvider| {
+            !desired.providers.contains_key(&record.name)
+                && desired.apps.contains_key(&record.name.app_name())
+        };
+        let removed: Vec<_> = self.providers.values().filter(is_removed).cloned().collect();
+        for (record, provider) in removed {
+            self.note_replaced(&record, &provider);
+        }
+
+        self.kept_for_others
+            .retain(|(_, provider)| provider.strong_count() > 0);
+        std::mem::take(&mut self.replaced)
+    }
+
+    /// Lets the users of retiring providers follow data that has moved to another host or backend.
+    pub(crate) fn follow_moved_stores(&mut self, desired: &Desired) {
+        for at in 0..self.retiring.len() {
+            let (old, provider) = &self.retiring[at];
+            let Some((record, current)) = self.providers.get(&old.name) else {
+                continue;
+            };
+
+            // The home of a store switches that store's own gate instead.
+            let is_here = is_single_host(&old.backend) && !provider.is_remote();
+            let has_new_home = is_single_host(&old.backend)
+                && old.backend == record.backend
+                && !is_same_store(self.mesh.as_deref(), old, record);
+            if !is_here && (has_new_home || is_abandoned(desired, old)) {
+                self.forward(at, &current.clone());
+            }
+        }
+    }
+
+    /// Sends the writes of retiring providers through the gate of `current` if they reach the same store, so that its move sees them.
+    ///
+    /// # Errors
+    /// Their running writes have not ended in time.
+    pub(super) async fn gather_writers(
+        &mut self,
+        record: &ProviderRecord,
+        current: &Provider,
+    ) -> Result<(), String> {
+        let store = BackendConfig::of(record);
+        for at in 0..self.retiring.len() {
+            let (old, provider) = self.retiring[at].clone();
+            // Only on the lattice's servers does the provider's name select the data.
+            let has_same_keys = old.name == record.name
+                || old.name.app_name() == record.name.app_name() && !store.uses_lattice_servers();
+            let is_same = has_same_keys
+                && !is_single_host(&old.backend)
+                && BackendConfig::of(&old).has_same_data(&store);
+            let Some(gate) = provider
+                .guard
+                .gate
+                .as_ref()
+                .filter(|_| is_same && provider.has_own_backend())
+            else {
+                continue;
+            };
+
+            if !gate.pause_writes().await {
+                return Err(writes_running(gate));
+            }
+            self.forward(at, current);
+            gate.resume_writes();
+        }
+        Ok(())
+    }
+
+    /// Forwards the calls of the retiring provider at `at`. Its old backend retires separately.
+    fn forward(&mut self, at: usize, current: &Provider) {
+        let (record, provider) = self.retiring[at].clone();
+        if let Some((forwarder, old)) = provider.forward_to(current) {
+            self.retiring[at].1 = Arc::new(forwarder);
+            self.retiring.push((record, Arc::new(old)));
+        }
+    }
+}
