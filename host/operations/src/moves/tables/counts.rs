@@ -43,6 +43,7 @@ impl Rounds<'_> {
         let mut has_counted = false;
         for at in 0..self.tables.len() {
             if self.awaits_count(at) {
+                self.check_index(at).await?;
                 self.count_while_used(at).await?;
                 has_counted |= self.tables[at].is_complete;
             }
@@ -102,6 +103,20 @@ impl Rounds<'_> {
         let table = &self.tables[at];
         let is_known = !table.has_unknown_rows && !table.is_suspect && table.open() <= OPEN_KEYS_MAX;
         table.is_logged() && !table.is_complete && !self.can_merge_keys(table) && is_known
+    }
+
+    /// Refuses a table in which a later lookup could miss a changed row. The copy would take that row for deleted, after the count.
+    async fn check_index(&self, at: usize) -> Result<(), TablesError> {
+        let table = &self.tables[at];
+        if self.steps.from.has_sorted_index(&table.transfer.from).await? {
+            return Ok(());
+        }
+
+        Err(TablesError::Refused(format!(
+            "the index of the table {} is out of order: {}",
+            table.transfer.from.table,
+            self.advice_for_missed_rows(table)
+        )))
     }
 
     /// Marks the table at `at` as complete, or refuses the copy. If no attempt decides that, the pause counts the table.

@@ -268,6 +268,39 @@ impl<'d> Database<'d> {
         })
     }
 
+    /// Whether the index of the key is sorted as the database compares its values today. Otherwise a lookup can miss a row that exists.
+    /// Only Postgres is asked, and only for keys that are not numbers, because rules of sorting change only for text.
+    pub(super) async fn has_sorted_index(&self, of: &Selection) -> Result<bool, SqlError> {
+        let may_be_text = |at: &usize| matches!(of.columns[*at].kind, Kind::Text | Kind::Other);
+        if self.dialect == Dialect::Sqlite || !of.key.iter().any(may_be_text) {
+            return Ok(true);
+        }
+
+        let key = self.key(of);
+        let previous: Vec<_> = key
+            .iter()
+            .map(|column| format!("lag({column}) OVER sorted"))
+            .collect();
+        let query = format!(
+            "SELECT 1 FROM (SELECT ({key}) < ({previous}) AS is_early FROM {table} WINDOW sorted AS (ORDER BY {key})) AS pairs
+            WHERE is_early LIMIT 1",
+            key = key.join(", "),
+            previous = previous.join(", "),
+            table = self.table(of),
+        );
+
+        let mut long = self.sql.begin(Some(Instant::now() + COUNT_TIME_MAX)).await?;
+        for setting in [
+            &format!("statement_timeout = {}", COUNT_TIME_MAX.as_millis()),
+            "enable_sort = off",
+        ] {
+            long.execute(&format!("SET LOCAL {setting}"), Vec::new()).await?;
+        }
+        let found = long.query(&query, Vec::new()).await?;
+        long.rollback().await?;
+        Ok(found.rows.is_empty())
+    }
+
     /// Reads up to `limit` rows of a range. It lowers `limit` if they do not fit into a result, and else raises it again up
     /// to `limit_max`.
     pub(super) async fn page(

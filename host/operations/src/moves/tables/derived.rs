@@ -11,6 +11,10 @@ use super::target::Databases;
 
 /// How long the refresh of one view may take.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(60 * 60);
+/// How long the trial of a refresh may take. The tables are normally still empty.
+const TRIAL_TIME_MAX: Duration = Duration::from_secs(2);
+/// The end of the message about a name that Postgres does not find.
+const MISSING: &str = "does not exist";
 
 /// The materialized views that read a table, directly or through other views. Each follows the views that it reads.
 const VIEWS: &str = "WITH RECURSIVE readers (oid, depth) AS (
@@ -65,7 +69,7 @@ impl Databases<'_> {
         Ok(views.collect())
     }
 
-    /// Checks that the provider's user may refresh the materialized views.
+    /// Checks that the provider's user may refresh the materialized views, and that their queries find what they name.
     pub(super) async fn try_refreshing_views(self, old: &Schema, new: &Schema) -> Result<(), TablesError> {
         for view in self.views_to_refresh(old, new).await? {
             let mut trial = self.to.begin(None).await?;
@@ -75,6 +79,18 @@ impl Databases<'_> {
 
             let what = format!("the materialized view {view} cannot be refreshed in the new database");
             unless_denied(tried.map(drop).map_err(Into::into), &what)?;
+
+            // Other errors can be due to tables that are still empty, or to views that are not filled yet.
+            let mut trial = self.to.begin(Some(Instant::now() + TRIAL_TIME_MAX)).await?;
+            let tried = trial
+                .execute(&format!("REFRESH MATERIALIZED VIEW {view}"), Vec::new())
+                .await;
+            drop(trial);
+            if let Err(SqlError::Syntax { message }) = tried
+                && message.ends_with(MISSING)
+            {
+                return Err(unrefreshed(&view, &message));
+            }
         }
         Ok(())
     }
@@ -98,14 +114,22 @@ impl Databases<'_> {
                 .run_script(script, Instant::now() + REFRESH_TIME_MAX)
                 .await
             {
-                Err(SqlError::Syntax { message }) => {
-                    return Err(TablesError::Refused(format!(
-                        "the materialized view {view} cannot be refreshed in the new database: {message}"
-                    )));
-                }
+                Err(SqlError::Syntax { message }) => return Err(unrefreshed(&view, &message)),
                 ran => ran?,
             }
         }
         Ok(())
     }
+}
+
+fn unrefreshed(view: &str, message: &str) -> TablesError {
+    let advice = if message.ends_with(MISSING) {
+        ". Since version 17, Postgres ignores the search path during a refresh, so run ALTER FUNCTION … SET search_path for the \
+         functions that the view calls"
+    } else {
+        ""
+    };
+    TablesError::Refused(format!(
+        "the materialized view {view} cannot be refreshed in the new database: {message}{advice}"
+    ))
 }

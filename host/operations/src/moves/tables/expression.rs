@@ -13,6 +13,10 @@ const SAME_SIGNS: [&str; 13] = [
 const SAME_WORDS: [&str; 12] = [
     "AND", "BETWEEN", "FALSE", "IN", "IS", "ISNULL", "LENGTH", "NOT", "NOTNULL", "NULL", "OR", "TRUE",
 ];
+/// The signs and words that compare values.
+const COMPARISONS: [&str; 13] = [
+    "=", "==", "<", ">", "<=", ">=", "<>", "!=", "BETWEEN", "IN", "IS", "ISNULL", "NOTNULL",
+];
 /// The functions that a default calls without parentheses.
 const NAMED_FUNCTIONS: [&str; 11] = [
     "CURRENT_CATALOG",
@@ -101,7 +105,14 @@ fn translated_predicate<'c>(
         }
         _ => None,
     };
-    let is_of_numbers = matches!(kind, Some(Kind::Integer | Kind::Real | Kind::Numeric));
+    // In `(a > 0) IS TRUE`, the operand of the second comparison is a truth value.
+    let is_comparison = |token: &&Token| {
+        COMPARISONS
+            .iter()
+            .any(|sign| token.is(sign) || token.is_sign(sign))
+    };
+    let is_nested = all.iter().filter(is_comparison).count() > 1;
+    let is_of_numbers = !is_nested && matches!(kind, Some(Kind::Integer | Kind::Real | Kind::Numeric));
 
     // A number counts as true unless it is 0, as in `WHERE main` and `deleted IS FALSE`.
     let is_frame = |token: &&Token| {
@@ -182,11 +193,13 @@ pub(super) fn default(expression: &str, column: &Column, to: Dialect) -> Option<
             is_plain(value.strip_prefix('-').unwrap_or(&value)).then_some(value)
         }
         (Literal::Text(value), Kind::Text) => Some(string(&value)),
+        // SQLite would store `1000.0` for `1e3`.
+        (Literal::Number(_), Kind::Text) if tokens(expression).iter().any(has_exponent) => None,
         (Literal::Number(value), Kind::Text) => Some(string(&value.parse::<i64>().ok()?.to_string())),
-        // Postgres would replace a word such as 'now' by the time at which the table is created.
-        (Literal::Text(value), Kind::Other) => {
-            (!value.starts_with(char::is_alphabetic)).then(|| string(&value))
-        }
+        // Postgres would replace a word such as 'now' by the time at which the table is created, and rejects MySQL's date of zeros.
+        (Literal::Text(value), Kind::Other) => (!value.starts_with(char::is_alphabetic)
+            && !value.starts_with("0000-00-00"))
+        .then(|| string(&value)),
         (Literal::Number(_), Kind::Other) => None,
     }
 }
@@ -233,6 +246,10 @@ pub(super) fn literal(expression: &str) -> Option<Literal> {
         [x, Token::Text(digits)] if x.is("x") && !is_call => Literal::Bytes(unquoted(digits)?),
         _ => return None,
     })
+}
+
+fn has_exponent(token: &Token) -> bool {
+    matches!(token, Token::Number(number) if number.contains(['e', 'E']) && !number.contains(['x', 'X']))
 }
 
 fn string(text: &str) -> String {
@@ -411,6 +428,8 @@ mod tests {
             ("done = 0 OR price > 0", "\"done\"=FALSEOR\"price\">0"),
             ("price > 0x10 AND price < 1e3", "\"price\">16AND\"price\"<1000"),
             ("t.main = true OR false <> main", "\"main\"=1OR0<>\"main\""),
+            ("(main > 0) IS NOT FALSE", "(\"main\">0)ISNOTFALSE"),
+            ("(main IN (1)) = true", "(\"main\"IN(1))=TRUE"),
             ("main IN (TRUE, FALSE)", "\"main\"IN(1,0)"),
             (
                 "main AND NOT (main) AND done",
@@ -496,6 +515,8 @@ mod tests {
         ] {
             assert_eq!(translated(foreign, Kind::Integer), None, "{foreign}");
         }
+        assert_eq!(translated("'0000-00-00 00:00:00'", Kind::Other), None);
+        assert_eq!(translated("1e3", Kind::Text), None);
         for function in ["CURRENT_USER", "USER", "gen_random_uuid()"] {
             let text = column("a", Kind::Text);
             assert_eq!(default(function, &text, Dialect::Sqlite), None, "{function}");

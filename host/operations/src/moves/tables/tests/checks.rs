@@ -108,7 +108,13 @@ mod slow {
         let prepare = "DROP SCHEMA IF EXISTS shop CASCADE; CREATE SCHEMA shop; CREATE EXTENSION citext";
         let place = Place::start();
 
+        // The scan finds both of these neighbours, but a lookup misses one.
+        let swapped = format!(
+            "DELETE FROM shop.users; INSERT INTO shop.users SELECT 'ada' || lpad(n::text, 5, '0'), 0 FROM generate_series(1, 25000) n;
+            INSERT INTO shop.users VALUES ('ada12345B', 0), ('ada12345a', 0); {resorted}"
+        );
         for (key, fault, is_whole) in [
+            ("text COLLATE \"C\"", &*swapped, false),
             ("text", "", true),
             ("citext", "", false),
             ("text COLLATE \"C\"", resorted, false),
@@ -129,6 +135,11 @@ mod slow {
             }
         }
     }
+
+    /// A view whose function misses its table.
+    const UNFOUND: &str = "CREATE FUNCTION total() RETURNS bigint LANGUAGE plpgsql SET search_path = ''
+            AS 'BEGIN RETURN (SELECT count(*) FROM t); END';
+        CREATE MATERIALIZED VIEW totals AS SELECT total(), count(*) FROM t WITH NO DATA; ALTER MATERIALIZED VIEW totals OWNER TO app";
 
     #[tokio::test(flavor = "multi_thread")]
     async fn whatever_would_fail_at_the_end_is_refused_at_the_start() {
@@ -156,6 +167,7 @@ mod slow {
                 "ALTER SEQUENCE t_id_seq MAXVALUE 9",
                 "cannot continue at 500",
             ),
+            ("", UNFOUND, "ALTER FUNCTION"),
             ("", "", ""),
         ] {
             let old = format!("{schema}; INSERT INTO t DEFAULT VALUES; {in_old}");
