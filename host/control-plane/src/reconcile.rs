@@ -84,6 +84,7 @@ pub struct Reconciler {
     secrets: OpenSecrets,
     quotas: Arc<Quotas>,
     addresses: Addresses,
+    grants: scope::Grants,
     /// When the reconciler started, in seconds since 1970.
     started: u64,
 }
@@ -137,6 +138,7 @@ impl Reconciler {
             secrets: OpenSecrets::new(parts.vault.clone()),
             quotas: Arc::default(),
             addresses: Addresses::default(),
+            grants: scope::Grants::default(),
             started: seconds_now(),
             parts,
         }
@@ -376,6 +378,7 @@ impl Reconciler {
             .snapshot_builder(desired)
             .build(desired, &BTreeMap::new(), found);
         self.keep_earlier_providers(applied, desired, &snapshot);
+        self.grants.update(desired);
 
         let Invoker { state, push, .. } = &self.parts.invoker;
         let before = push.apply(routes::pushing_apps(desired, &self.stores), || {
@@ -414,6 +417,7 @@ impl Reconciler {
             secrets: &self.secrets,
             quotas: &self.quotas,
             addresses: &self.addresses,
+            grants: &self.grants,
         }
     }
 

@@ -7,6 +7,7 @@
 pub mod changes;
 pub mod check;
 pub mod fault;
+pub mod grant;
 pub mod handling;
 pub mod hosts;
 mod http;
@@ -35,6 +36,7 @@ use weft_secrets::Secret;
 
 use self::check::Exporter;
 use self::fault::Fault;
+use self::grant::Grant;
 use self::handling::Handling;
 pub use self::http::{HTTP_IMPORTS, HttpActor, HttpLink, HttpRoute};
 use self::plan::CallPlan;
@@ -72,6 +74,8 @@ pub struct LinkTable {
     pub config: Arc<[(String, String)]>,
     /// The injected faults of the actor.
     pub faults: Vec<Arc<Fault>>,
+    /// The permissions of its links into other apps.
+    pub grants: Vec<Arc<Grant>>,
     /// The queues of the actor's links.
     pub(crate) queues: Vec<Arc<QueueLink>>,
     /// Whether a link has the option `queue`, even if the queue is not open.

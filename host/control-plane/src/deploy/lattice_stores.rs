@@ -59,9 +59,10 @@ impl Deployer {
             .filter(|other| other.name.app_name() != growing.name.app_name())
             .chain(records)
         {
-            if let Some(store) =
-                LatticeStore::of(record, Some(servers)).filter(|_| reserved_bytes(record) > 0)
-            {
+            let needs_room = |store: &LatticeStore<'_>| {
+                reserved_bytes(record) > 0 || records.contains(record) && is_new(store, &desired)
+            };
+            if let Some(store) = LatticeStore::of(record, Some(servers)).filter(needs_room) {
                 // The dead letters have the same limit as the messages.
                 let bytes: &mut u64 = wanted.entry(store.name).or_default();
                 *bytes = reserved_bytes(record).saturating_mul(2).max(*bytes);
@@ -91,9 +92,7 @@ impl Deployer {
         let stores = records
             .iter()
             .filter_map(|record| LatticeStore::of(record, servers));
-        let new = Vec::from_iter(
-            stores.filter(|store| store.stores_data() && deployed(store.record, desired).is_none()),
-        );
+        let new = Vec::from_iter(stores.filter(|store| is_new(store, desired)));
         let Some(LatticeStore { record, servers, .. }) = new.first() else {
             return Ok(());
         };
@@ -156,6 +155,10 @@ impl Deployer {
             .unwrap_or_else(silent)
             .unwrap_or_else(|reason| vec![reason]))
     }
+}
+
+fn is_new(store: &LatticeStore<'_>, desired: &Desired) -> bool {
+    store.stores_data() && deployed(store.record, desired).is_none()
 }
 
 /// The deployed record that has the same store as `record`.

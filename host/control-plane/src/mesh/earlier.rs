@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use weft_compose::ProviderName;
 use weft_lattice::envelope::Standing;
 use weft_providers::Provider;
 use weft_runtime::snapshot::Snapshot;
@@ -43,7 +44,7 @@ struct State {
 pub(crate) struct Kept {
     pub snapshot: Arc<Snapshot>,
     /// The providers that the change has replaced or removed. A home serves them even if none of its own actors uses them.
-    pub _providers: Vec<Arc<Provider>>,
+    pub providers: Vec<Arc<Provider>>,
     /// The index of the control store that has the change.
     pub index: u64,
     /// The time by which every earlier request has reached its deadline.
@@ -78,6 +79,19 @@ impl EarlierSnapshots {
         for kept in &mut self.0.lock().kept {
             kept.is_callable = false;
         }
+    }
+
+    /// Lets the providers with these `names` close. Any snapshot may hold them, so only the other providers are kept.
+    pub(crate) fn release(&self, names: &[ProviderName]) {
+        let mut state = self.0.lock();
+        let mut snapshots = Vec::new();
+        for kept in &mut state.kept {
+            kept.providers.retain(|provider| !names.contains(&provider.name));
+            snapshots.push(std::mem::take(&mut kept.snapshot));
+        }
+
+        state.older.extend(snapshots.iter().map(Arc::downgrade));
+        drop(state);
     }
 
     /// Drops all snapshots at once.
@@ -175,7 +189,7 @@ mod tests {
         snapshot.revisions_mut(&"default/shop".parse().unwrap()).links = Some(links);
         Kept {
             snapshot: Arc::new(snapshot),
-            _providers: Vec::new(),
+            providers: Vec::new(),
             index: 7,
             until: Instant::now() + Duration::from_secs(60),
             is_callable: true,

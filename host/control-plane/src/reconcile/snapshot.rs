@@ -29,7 +29,7 @@ use self::addresses::Destination;
 use self::recorders::Recorders;
 pub use self::recorders::RecordingStore;
 use super::actors::{Hosts, SideRevision};
-use super::scope::allowed_links;
+use super::scope::{Grants, allowed_links};
 use super::{LoadedActors, LoadedRoutes, OpenStores, Parts, link_subject};
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
@@ -45,6 +45,7 @@ pub(super) struct SnapshotBuilder<'a> {
     pub secrets: &'a OpenSecrets,
     pub quotas: &'a Quotas,
     pub addresses: &'a Addresses,
+    pub grants: &'a Grants,
     /// The fingerprints of the providers of apps, in a lattice.
     pub fingerprints: HashMap<AppName, u32>,
 }
@@ -292,6 +293,7 @@ impl SnapshotBuilder<'_> {
             targets,
         );
         links.deny(&denied);
+        links.grants = self.grants.of(&open);
         found.extend(
             faults
                 .into_iter()

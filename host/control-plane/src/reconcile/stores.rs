@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use weft_compose::ProviderName;
-use weft_compose::capability::is_single_host;
+use weft_compose::capability::{is_server, is_single_host};
 use weft_compose::migration::Step;
 use weft_compose::record::ProviderRecord;
 use weft_providers::{Guard, LatticeContext, Provider, data_path};
@@ -156,6 +156,11 @@ impl OpenStores {
         };
 
         let mut all = HashMap::new();
+        let shared = desired
+            .providers
+            .values()
+            .filter(|record| is_server(&record.backend));
+        all.extend(shared.map(|record| (record.name.to_string(), None)));
         let embedded = desired
             .providers
             .values()

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
-use weft_compose::{AppName, AppPattern, LinkTarget};
+use weft_compose::{AppName, LinkRecord, LinkTarget, SecretName};
 use weft_runtime::snapshot::Snapshot;
 
 use super::Reconciler;
@@ -60,7 +60,7 @@ impl Reconciler {
                 .map(|actor| actor.limits.timeout + actor.limits.stream_timeout);
             earlier.keep(Kept {
                 snapshot,
-                _providers: replaced.providers,
+                providers: replaced.providers,
                 index: desired.index.of_store().0,
                 until: Instant::now() + lifetimes.max().unwrap_or_default() + SPREAD_TIME,
                 is_callable: true,
@@ -69,33 +69,53 @@ impl Reconciler {
             earlier.note_replaced(&snapshot);
         }
 
-        if replaced.must_close {
-            earlier.clear();
-        } else if revokes_permission(applied, desired) {
+        if !replaced.must_close.is_empty() {
+            earlier.release(&replaced.must_close);
+        }
+        if revokes_permission(applied, desired) {
             earlier.refuse_calls();
         }
     }
 }
 
-/// Whether an actor or a provider no longer allows some app that it has allowed.
+/// Whether an app that remains has lost a secret, or has a link that now allows less for another reason than a new revision.
 fn revokes_permission(applied: &Desired, desired: &Desired) -> bool {
-    let shrinks = |before: &[AppPattern], now: Option<&Vec<AppPattern>>| {
-        before
+    let revision = |records: &Desired, app: &AppName| records.apps.get(app).map(|app| app.revision);
+    let is_narrowed = |link: &LinkRecord| {
+        let app = link.actor.app_name();
+        let now = desired
+            .links_of(&link.actor)
             .iter()
-            .any(|pattern| now.is_none_or(|now| !now.contains(pattern)))
+            .find(|now| now.interface == link.interface);
+        let keeps_access = now.is_some_and(|now| has_same_access(&link.target, &now.target));
+
+        applied.allows(&app, &link.target) && !desired.allows(&app, &link.target)
+            || !keeps_access && revision(applied, &app) == revision(desired, &app)
+    };
+    let is_deleted = |name: &SecretName| {
+        !desired.secrets.contains_key(name) && desired.apps.contains_key(&name.app_name())
     };
 
-    let of_actors = applied.actors.iter().any(|(name, before)| {
-        shrinks(
-            &before.allow_from,
-            desired.actors.get(name).map(|now| &now.allow_from),
-        )
-    });
-    let of_providers = applied.providers.iter().any(|(name, before)| {
-        shrinks(
-            &before.allow_from,
-            desired.providers.get(name).map(|now| &now.allow_from),
-        )
-    });
-    of_actors || of_providers
+    applied
+        .links
+        .values()
+        .flat_map(|links| links.iter())
+        .any(is_narrowed)
+        || applied.secrets.keys().any(is_deleted)
+}
+
+/// Whether a link that has led to `before` allows as much with the target `now`. Another provider counts as equal.
+fn has_same_access(before: &LinkTarget, now: &LinkTarget) -> bool {
+    match (before, now) {
+        (
+            LinkTarget::Provider { bucket, shared, .. },
+            LinkTarget::Provider {
+                bucket: new_bucket,
+                shared: new_shared,
+                ..
+            },
+        ) => (bucket, shared) == (new_bucket, new_shared),
+        (LinkTarget::Removed, _) => true,
+        _ => before == now,
+    }
 }

@@ -19,6 +19,7 @@ use weft_remote::called_by;
 use crate::invocation::Invocation;
 use crate::link::Import;
 use crate::link::fault::Injectable;
+use crate::link::grant::REVOKED;
 
 /// Runs one operation of `call`. A provider on another host gets the caller's name.
 pub(super) async fn observed<T, E: Display>(
@@ -123,7 +124,7 @@ pub(super) async fn with_statement<T, E: Display + Injectable>(
 }
 
 /// Applies the faults of the operation's capability. The end of a transaction is exempt, because a backend may already have
-/// begun it. It also fails the operations of a start-up from its first write on.
+/// begun it. It also fails the operations of a start-up from its first write on, and those whose permission was revoked.
 pub(super) async fn inject<E: Injectable>(call: &Invocation, operation: Operation) -> Result<(), E> {
     call.start_up.note_write(|| {
         is_write(operation).then(|| format!("{} {}", operation.capability(), operation.as_str()))
@@ -132,6 +133,12 @@ pub(super) async fn inject<E: Injectable>(call: &Invocation, operation: Operatio
         return Err(E::unavailable(
             "the start-up has attempted a write, which every request would repeat",
         ));
+    }
+
+    if call.target().links.has_lost_capability(operation.capability())
+        && !matches!(operation, Operation::SqlRollback)
+    {
+        return Err(E::unavailable(REVOKED));
     }
 
     let mut injected = Ok(());

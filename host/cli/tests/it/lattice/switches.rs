@@ -6,9 +6,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use weft_servers::{Azure, Nats, Postgres, Redis, S3, eventually};
 
-use crate::support::guests::COUNTER;
+use crate::support::guests::{COUNTER, HELLO};
 use crate::support::lattice::{Lattice, component};
-use crate::support::{AppFile, Weft, assert_all_ok, under_requests};
+use crate::support::{AppFile, Weft, assert_all_ok, assert_has, under_requests};
 
 const TABLE: &str = "CREATE TABLE counts (name TEXT PRIMARY KEY, n BIGINT)";
 /// The backends of keys, rows and objects. The homes differ, so that the caller and the callee each reach some on another host.
@@ -79,11 +79,16 @@ async fn begin(host: &Weft) -> TcpStream {
     stream
 }
 
-async fn assert_finishes(mut request: TcpStream, during: &[&str]) {
+async fn finish(mut request: TcpStream) -> String {
     request.write_all(b"x").await.unwrap();
 
     let mut response = String::new();
     request.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+async fn assert_finishes(request: TcpStream, during: &[&str]) {
+    let response = finish(request).await;
     assert!(response.ends_with("counted"), "{during:?}: {response}");
 }
 
@@ -153,6 +158,69 @@ mod slow {
 
         switch(&lattice, &["deploy", &app_with(shared, "-renamed", "").arg()]).await;
         switch(&lattice, &["deploy", &app(IN_FILES).arg()]).await;
+    }
+
+    #[tokio::test]
+    async fn running_request_keeps_no_permission_that_was_revoked() {
+        let redis = Redis::start();
+        let lattice = lattice_of(2, &app(IN_FILES)).await;
+        let owner = |allowed: &str| {
+            AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: owner, actors: {{ hello: {{ component: {} }} }},
+                   providers: {{ shared: {{ capability: key-value, backend: {}, allowFrom: [{allowed}] }} }} }}",
+                component(HELLO),
+                at("redis", &redis.url())
+            ))
+        };
+
+        let request = begin(&lattice.hosts[0]).await;
+        lattice.cli(&["link", "delete", "back", "wasi:keyvalue"]);
+        lattice.settle_with(9).await;
+        assert_has(&finish(request).await, "in the callee");
+
+        lattice.cli(&["deploy", &owner("default/app").arg()]);
+        for actor in ["front", "back"] {
+            lattice.cli(&[
+                "link",
+                "put",
+                actor,
+                "wasi:keyvalue",
+                "--to",
+                "default/owner/shared",
+            ]);
+        }
+        lattice.settle().await;
+
+        let request = begin(&lattice.hosts[0]).await;
+        lattice.cli(&["deploy", &owner("").arg(), "--break-callers"]);
+        lattice.settle_with(9).await;
+        assert_has(&finish(request).await, "no longer lists this app");
+    }
+
+    #[tokio::test]
+    async fn copy_back_into_a_replaced_file_lets_the_requests_of_other_stores_finish() {
+        let redis = Redis::start();
+        let other = |backend: &str| {
+            AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: other, actors: {{ hello: {{ component: {} }} }},
+                   providers: {{ keys: {{ capability: key-value, backend: {backend} }} }} }}",
+                component(HELLO)
+            ))
+        };
+        let lattice = lattice_of(2, &app(IN_FILES)).await;
+        lattice.deploy(&other(IN_FILES[0])).await;
+
+        let request = begin(&lattice.hosts[1]).await;
+        lattice
+            .deploy(&app([&at("redis", &redis.url()), IN_FILES[1], IN_FILES[2]]))
+            .await;
+        lattice.deploy(&other(&at("redis", &redis.url()))).await;
+        let back = other(IN_FILES[0]);
+        lattice.hosts[0]
+            .cli(&["deploy", &back.arg(), "--copy", "--replace"])
+            .await;
+
+        assert_finishes(request, &["the copy of another app"]).await;
     }
 
     #[tokio::test]

@@ -63,7 +63,7 @@ impl OpenStores {
         });
         for (name, custody) in names.collect::<Vec<_>>() {
             custody.revoke();
-            self.replaced.must_close = true;
+            self.replaced.must_close.push(name.clone());
             if let Some(open) = self.providers.remove(&name) {
                 self.retire(open);
             }
@@ -134,7 +134,7 @@ impl OpenStores {
         let refused = |reason| Ok(Err(ProviderError::refused(record, reason)));
         if path.as_deref().is_some_and(|path| self.has_open_file(path)) {
             self.withheld.waits_for_close = true;
-            self.replaced.must_close = true;
+            self.replaced.must_close.push(name.clone());
             return refused("the previous store on this host is still being read".to_owned());
         }
         let Some(checks) = &self.checks else {

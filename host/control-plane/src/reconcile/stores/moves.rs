@@ -285,7 +285,8 @@ impl OpenStores {
                 && is_same_store(self.mesh.as_deref(), open, &wanted)
         };
         if self.retiring.iter().any(is_it) {
-            self.replaced.must_close = true;
+            self.withheld.waits_for_close = true;
+            self.replaced.must_close.push(wanted.name.clone());
             return Err("the previous store on this host is still being read".to_owned());
         }
 

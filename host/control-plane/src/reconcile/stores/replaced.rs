@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::BackendConfig;
 use weft_compose::record::ProviderRecord;
@@ -19,8 +20,8 @@ use crate::desired::Desired;
 pub(crate) struct Replaced {
     /// Each of them counts as a user of its backend, and keeps the backend open.
     pub providers: Vec<Arc<Provider>>,
-    /// Whether a file has to be closed soon, because this host has lost its custody, or has to open it again.
-    pub must_close: bool,
+    /// The providers whose files have to be closed soon, because this host has lost their custody, or has to open them again.
+    pub must_close: Vec<ProviderName>,
 }
 
 /// Whether a copy has left the store of `record`, which therefore lacks later writes.
