@@ -48,6 +48,8 @@ pub struct ServedProvider {
     pub provided: Provided,
     /// Says which apps may use it.
     pub record: Arc<ProviderRecord>,
+    /// Whether it is the target of a move that has not paused writes yet.
+    pub is_filling: bool,
 }
 
 /// The name under which hosts call one store of a provider. During a move or a switch, a host can serve two of them.
@@ -56,6 +58,11 @@ pub(crate) fn store_name(provider: &str, backend: &str) -> String {
 }
 
 impl ServedProvider {
+    /// Whether `caller` is an actor that must not write here yet. A request from before a swap can still name the store that a move now fills.
+    pub(super) fn is_closed_to(&self, caller: &str) -> bool {
+        self.is_filling && caller.parse::<ActorName>().is_ok()
+    }
+
     /// Checks that `caller` may use the provider. An actor of another app needs permission. Any other caller is a host,
     /// which either calls on its own behalf, or runs a version that checks the permission before calling and sends the
     /// host's name.

@@ -42,7 +42,7 @@ use weft_runtime::trace_context::parent_of;
 
 use super::control_store::COPY;
 use super::preparation::PREPARATION;
-use super::{Mesh, permissions};
+use super::{Mesh, ServedProvider, permissions};
 
 /// The records of the control store.
 pub(crate) const RECORDS: &str = "weft:host/records@1.0.0";
@@ -194,12 +194,21 @@ impl HostService {
     }
 
     async fn provider(&self, invocation: rpc::Invocation) -> Result<Bytes, Failure> {
-        let is_unknown = || !self.mesh.providers().knows(&invocation.target);
-        self.wait_while_behind(&invocation, REVISION_WAIT, is_unknown)
-            .await;
+        let providers = self.mesh.providers();
+        let is_closed = |served: &ServedProvider| served.is_closed_to(&invocation.caller);
+        let is_early = || {
+            !providers.knows(&invocation.target)
+                || providers
+                    .served_provider(&invocation.target)
+                    .as_ref()
+                    .is_some_and(is_closed)
+        };
+        self.wait_while_behind(&invocation, REVISION_WAIT, is_early).await;
 
         let served = retry_while_denied(invocation.deadline, || {
-            let served = self.mesh.providers().served_provider(&invocation.target);
+            let served = providers
+                .served_provider(&invocation.target)
+                .filter(|served| !is_closed(served));
             let served = served.ok_or_else(|| {
                 let provider = invocation.target.split('~').next().unwrap_or_default();
                 let detail = format!("the provider {provider} is not open on this host");

@@ -152,7 +152,15 @@ impl OpenStores {
                 })
             });
             let store = store_name(open.name.as_str(), &open.backend);
-            Some((open.name.to_string(), store, ServedProvider { provided, record }))
+            Some((
+                open.name.to_string(),
+                store,
+                ServedProvider {
+                    provided,
+                    record,
+                    is_filling: false,
+                },
+            ))
         };
 
         let mut all = HashMap::new();
@@ -195,7 +203,9 @@ impl OpenStores {
             all.insert(name, Some(open));
         }
 
-        for (_, store, target) in self.targets.values().filter_map(served) {
+        for (_, store, mut target) in self.targets.values().filter_map(served) {
+            let migration = desired.migrations.get(&target.record.name);
+            target.is_filling = migration.is_none_or(|migration| !migration.step.pauses_writes());
             all.insert(store, Some(target));
         }
         mesh.serve_providers(all);

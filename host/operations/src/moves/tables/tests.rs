@@ -198,8 +198,11 @@ async fn postgres_schema_is_reproduced_and_every_sequence_continues() {
         Postgres::dump_schema(&both.urls[0])
     );
     assert_eq!(
-        both.state.report()[1],
-        "these properties of the old tables were not copied: comments"
+        both.state.report()[1..],
+        [
+            "these columns were generated again by the same expressions, and were not compared: Users.twice",
+            "these properties of the old tables were not copied: comments"
+        ]
     );
     for database in [&both.old, &both.new] {
         run(
