@@ -102,7 +102,12 @@ impl LiveInstance {
     /// Creates a store that has no instance yet.
     pub(crate) fn new(call: &Arc<Invocation>, component: &LoadedComponent) -> Self {
         Self {
-            store: new_store(component.pre.engine(), component.reserve(), call.clone()),
+            store: new_store(
+                component.pre.engine(),
+                component.reserve(),
+                component.handles_max,
+                call.clone(),
+            ),
             component: component.id,
             instance: None,
             http: None,
@@ -201,6 +206,7 @@ impl LiveInstance {
                     self.store = new_store(
                         component.pre.engine(),
                         component.reserve(),
+                        component.handles_max,
                         self.store.data().call().clone(),
                     );
                     evictions += 1;
@@ -211,7 +217,13 @@ impl LiveInstance {
         if let Some(restorable) = &component.restorable {
             let policy = &self.store.data().call().target().actor.idle.policy;
             let is_wanted = policy.restores() || component.is_sealed;
-            self.restorer = Restorer::new(restorable, &mut self.store, &instance, is_wanted)?;
+            self.restorer = Restorer::new(
+                restorable,
+                &mut self.store,
+                &instance,
+                component.handles_max,
+                is_wanted,
+            )?;
         }
         Ok(*self.instance.insert(instance))
     }

@@ -29,7 +29,7 @@ use weft_values::wire::LazySignature;
 
 use self::interfaces::{HostInterfaces, Interfaces};
 use crate::restore::Restorable;
-use crate::store::{InstanceState, Reserve};
+use crate::store::{InstanceState, Reserve, handles_max};
 
 /// A component with all imports resolved, which can be instantiated any number of times.
 pub struct LoadedComponent {
@@ -41,6 +41,8 @@ pub struct LoadedComponent {
     pub(crate) growing: Option<Arc<Engine>>,
     /// How its instances are restored, if they can be.
     pub(crate) restorable: Option<Arc<Restorable>>,
+    /// The most handles in one of its instances.
+    pub(crate) handles_max: usize,
     /// The handles that its initialization left open, if there are any.
     pub(crate) kept_handles: Option<KeptHandles>,
     /// The export that must run before each invocation, because the component is not in its state after the start-up.
@@ -461,6 +463,7 @@ impl Loader {
                 .will_outgrow(component.engine())
                 .then(|| target.engine.clone()),
             restorable: Restorable::of(&component),
+            handles_max: handles_max(&component),
             kept_handles: KeptHandles::of(&component),
             start_up: start_up.and_then(|name| component.get_export_index(None, name)),
             is_sealed,

@@ -66,7 +66,7 @@ use weft_engine::component::rewrite::{EXPORT_PREFIX, EXPORT_WITHOUT_MEMORY, PAGE
 use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
 
-use crate::store::{GUEST_HANDLES_MAX, InstanceState, MemoryAccount, Reserve};
+use crate::store::{InstanceState, MemoryAccount, Reserve};
 
 /// An instance is replaced when the host has written back this many times the most bytes that one invocation can change.
 /// Otherwise a page that one invocation has dirtied would be rewritten after every later invocation.
@@ -153,6 +153,8 @@ struct Shared {
     withheld: u32,
     /// The number of handles that the reset call itself holds: 1 for its thread in an event loop, otherwise 0.
     own_handles: usize,
+    /// The most handles that an invocation can have.
+    handles_max: usize,
     progress: Mutex<Progress>,
 }
 
@@ -178,6 +180,7 @@ impl Restorer {
         component: &Arc<Restorable>,
         store: &mut Store<InstanceState>,
         instance: &Instance,
+        handles_max: usize,
         is_wanted: bool,
     ) -> wasmtime::Result<Option<Self>> {
         let withheld = u32::try_from(store.data().memory.reserve_beyond_limit().div_ceil(PAGE_LEN))?;
@@ -187,7 +190,7 @@ impl Restorer {
         let parts = component
             .parts
             .iter()
-            .filter_map(|part| Self::new(part, store, instance, true).transpose());
+            .filter_map(|part| Self::new(part, store, instance, handles_max, true).transpose());
         let this = Self {
             parts: parts.collect::<Result<_, _>>()?,
             initial_len: store.data().memory.used(),
@@ -196,6 +199,7 @@ impl Restorer {
                 component: component.clone(),
                 withheld,
                 own_handles: store.concurrent_resource_table().is_some().into(),
+                handles_max,
                 progress: Mutex::new(Progress {
                     dirty: DirtyPages::default(),
                     written_len: 0,
@@ -343,7 +347,7 @@ impl Shared {
         })?;
         progress.removed_handles = counted - self.own_handles;
         cx.store
-            .set_max_component_handles(GUEST_HANDLES_MAX + progress.removed_handles);
+            .set_max_component_handles(self.handles_max + progress.removed_handles);
         // Emptying the tables is not enough, because the order of a table's free list determines the next handle
         // numbers. A guest could pass data to the next invocation in that order.
         for (_, instance) in cx.instance_mut().instance_states().0.iter_mut() {

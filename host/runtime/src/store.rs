@@ -33,13 +33,11 @@ use crate::invocation::{CpuCheck, Invocation};
 /// range. A key-value value can be 8 MiB and a batch 16 MiB. A byte list that is passed to another actor by reflection
 /// counts 40 bytes for each element.
 const HOST_CALL_BYTES: std::ops::RangeInclusive<u64> = (32 << 20)..=(128 << 20);
-/// The most host resources of one instance. A request uses about ten. Each resource can hold one write to a body, and no
-/// other limit counts that memory.
+/// The most handles in one instance, and the most host resources behind them. A request uses about ten. Each resource
+/// can hold one write to a body, and no other limit counts that memory.
 pub(crate) const HANDLES_MAX: usize = 1_024;
-/// The same for an instance that awaits calls, each of which has a resource and a pollable.
+/// The most host resources of an instance that awaits calls, each of which has a resource and a pollable.
 pub(crate) const HANDLES_MAX_WITH_CALLS: usize = HANDLES_MAX + 2 * crate::invocation::awaited::OPEN_MAX;
-/// The most entries in the guest's tables of handles. A poll borrows a further entry for each of its pollables.
-pub(crate) const GUEST_HANDLES_MAX: usize = 2 * HANDLES_MAX_WITH_CALLS;
 /// Handles that an idle instance may hold: the standard streams, buckets. More are a leak.
 const KEPT_HANDLES_MAX: usize = 64;
 /// Bodies of objects that one instance may read and write at once: each may hold a megabyte of host memory.
@@ -322,10 +320,23 @@ pub(crate) fn explain_large_values(trap: &wasmtime::Error, limits: &Limits) -> O
     })
 }
 
+/// The most handles in an instance of `component`. Awaited calls need more, and a poll borrows a further handle for each pollable.
+pub(crate) fn handles_max(component: &wasmtime::component::Component) -> usize {
+    let ty = component.component_type();
+    let mut imports = ty.imports(component.engine());
+
+    if imports.any(|(name, _)| name.starts_with("weft:awaited/")) {
+        2 * HANDLES_MAX_WITH_CALLS
+    } else {
+        HANDLES_MAX
+    }
+}
+
 /// Creates a store for one invocation, with all limits set.
 pub(crate) fn new_store(
     engine: &wasmtime::Engine,
     reserve: Reserve,
+    handles_max: usize,
     call: Arc<Invocation>,
 ) -> Store<InstanceState> {
     let host_call_bytes = usize::try_from(host_call_bytes(&call.actor.limits)).unwrap_or(usize::MAX);
@@ -340,7 +351,7 @@ pub(crate) fn new_store(
     let mut store = Store::new(engine, state);
     store.limiter(|state| &mut state.memory);
     store.set_hostcall_fuel(host_call_bytes);
-    store.set_max_component_handles(GUEST_HANDLES_MAX);
+    store.set_max_component_handles(handles_max);
     if let Some(entries) = store.concurrent_resource_table() {
         entries.set_max_capacity(EVENT_LOOP_ENTRIES_MAX);
     }

@@ -35,7 +35,7 @@ struct State {
     kept: VecDeque<Kept>,
     /// The snapshots that were replaced since the last change of providers, while requests use them.
     recent: Vec<Weak<Snapshot>>,
-    /// The same for the time before that change, apart from those in `kept`.
+    /// The snapshots from before that change that requests still use, apart from those in `kept`.
     older: Vec<Weak<Snapshot>>,
     quiet_since: Option<Instant>,
 }

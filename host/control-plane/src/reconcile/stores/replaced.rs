@@ -15,7 +15,7 @@ use super::moves::writes_running;
 use super::{OpenProvider, OpenStores, is_same_store};
 use crate::desired::Desired;
 
-/// What a round has taken out of use.
+/// The providers that a round has taken out of use.
 #[derive(Default)]
 pub(crate) struct Replaced {
     /// Each of them counts as a user of its backend, and keeps the backend open.

@@ -1,4 +1,4 @@
-//! What a copy notices before it begins or ends, and what it names.
+//! The checks before and after a copy, and the differences that it names.
 
 use std::cell::Cell;
 
