@@ -43,7 +43,7 @@ pub(crate) struct Exchange {
 }
 
 /// Whether a body of HTTP/2 that has no further frames lacks its end. hyper reports a stream that was reset with the code
-/// `NO_ERROR` like one that has ended, and proxies send that code when their own source fails.
+/// `NO_ERROR` like a complete stream, and proxies send that code when their own source fails.
 pub fn is_cut_short(ended: &Incoming) -> bool {
     !ended.is_end_stream() && ended.size_hint().exact() != Some(0)
 }

@@ -58,7 +58,7 @@ pub struct Changes {
 /// A logged table as one snapshot shows it.
 #[derive(Debug, Clone, Default)]
 pub struct Unlogged {
-    /// The number of rows whose keys are not among `logged`. No index takes part in finding them.
+    /// The number of rows whose keys are not among `logged`. They are counted without an index.
     pub rows: u64,
     /// The keys of the table's entries that are not acknowledged, in the form of [`Changes::entries`].
     pub logged: Vec<Vec<SqlValue>>,

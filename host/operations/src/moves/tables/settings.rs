@@ -11,7 +11,7 @@ const LOCALE: &str =
     "SELECT coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', datcollate::text)
     FROM pg_catalog.pg_database d WHERE datname = current_database()";
 
-/// The settings that were made for the database or for the provider's user, and the one that follows the server's locale.
+/// The settings that were made for the database or for the provider's user, and the setting that follows the server's locale.
 const OWN_SETTINGS: &str = "SELECT lower(split_part(setting, '=', 1)) FROM pg_catalog.pg_db_role_setting, unnest(setconfig) AS setting
     WHERE setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database()))
         AND setrole IN (0, (SELECT oid FROM pg_catalog.pg_roles WHERE rolname = session_user))
