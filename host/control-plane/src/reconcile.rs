@@ -326,6 +326,7 @@ impl Reconciler {
         }
         weft_ingress::jobs::start_workers(&self.parts.triggers);
 
+        self.stores.follow_replaced_brokers(&applied, &desired);
         self.stores.clean_up(&desired).await;
         self.parts
             .recordings

@@ -122,6 +122,7 @@ pub struct Provider {
     adjustable: Adjustable,
     /// Whether it only passes its calls on to the backend of another provider.
     is_forwarder: bool,
+    successor: messaging::Successor,
 }
 
 /// Health and write control of a backend. Clones share both.
@@ -444,6 +445,7 @@ impl Provider {
             Backend::Messaging(broker) => Some(broker.clone()),
             _ => None,
         };
+        let successor = messaging::Successor::default();
         let gated = |gate: Gate| {
             let health_checks = gate.health_checks(&name, &health, check_interval);
             (gate.backend(), Some(gate), health_checks)
@@ -456,6 +458,7 @@ impl Provider {
                 let guarded = messaging::Guarded {
                     broker: broker.clone(),
                     health: health.clone(),
+                    successor: successor.clone(),
                 };
                 let check = move || {
                     let broker = broker.clone();
@@ -487,6 +490,7 @@ impl Provider {
             remote_use: None,
             adjustable: Adjustable::default(),
             is_forwarder: false,
+            successor,
         }
     }
 
@@ -569,6 +573,7 @@ impl Provider {
             remote_use: self.remote_use.clone(),
             adjustable: self.adjustable.clone(),
             is_forwarder: self.is_forwarder,
+            successor: self.successor.clone(),
         }
     }
 
@@ -603,6 +608,13 @@ impl Provider {
             ..self.with_revision(self.revision)
         };
         Some((forwarder, self.with_only(old)))
+    }
+
+    /// Passes all further messages of this provider's users to `current`, unless it already has a successor. Does nothing for stores.
+    pub fn forward_messages_to(&self, current: &Self) {
+        if let (Backend::Messaging(_), Backend::Messaging(broker)) = (&self.backend, &current.backend) {
+            self.successor.get_or_init(|| broker.clone());
+        }
     }
 
     /// A provider that only keeps a replaced backend open.

@@ -230,7 +230,7 @@ async fn resolve_and_run<'a>(
     let Some(link) = links.actor(at.import) else {
         if let Some(link) = links.custom(at.import) {
             observed.provider = Some(&link.provider.name);
-            check_grant(caller, link.provider.name.as_str())?;
+            caller.target().links.check_grant(link.provider.name.as_str())?;
             let called = custom::run(caller, link, at, types, &observed.span, args, due);
             return without_cpu_charge(caller, Box::pin(called)).await;
         }
@@ -240,7 +240,7 @@ async fn resolve_and_run<'a>(
     let state = &caller.state;
     let info = state.info(link.callee);
     observed.callee = Some(info);
-    check_grant(caller, info.name.as_str())?;
+    caller.target().links.check_grant(info.name.as_str())?;
     caller.note_callee(&info.name, &observed.span);
     // A call into another app that is being rolled out may go to the new revision, and then counts for that revision.
     let entry = state.enter(&info.name, CallSource::Actor(&caller.actor.name));
@@ -318,15 +318,6 @@ async fn resolve_and_run<'a>(
     };
     entry.finish(CallEnding::of_call(&ran).or_reported(observed.reports_failure));
     ran
-}
-
-/// Fails if the app of `target` has revoked the caller's permission while the caller was running.
-fn check_grant(caller: &Invocation, target: &str) -> Result<(), CallError> {
-    if caller.target().links.has_lost_target(target) {
-        let cause = wasmtime::Error::msg(crate::link::grant::REVOKED);
-        return Err(CallError::refused(ErrorKind::Denied, Some(cause)));
-    }
-    Ok(())
 }
 
 /// The error of a call through an import that leads nowhere.

@@ -162,7 +162,7 @@ fn is_new(store: &LatticeStore<'_>, desired: &Desired) -> bool {
 }
 
 /// The deployed record that has the same store as `record`.
-fn deployed<'d>(record: &ProviderRecord, desired: &'d Desired) -> Option<&'d ProviderRecord> {
+pub(super) fn deployed<'d>(record: &ProviderRecord, desired: &'d Desired) -> Option<&'d ProviderRecord> {
     let deployed = desired.providers.get(&record.name)?;
     (deployed.uses_lattice_servers()
         && (deployed.capability, &deployed.backend) == (record.capability, &record.backend))

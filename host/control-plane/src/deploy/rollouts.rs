@@ -58,7 +58,11 @@ impl Deployer {
         }
         for provider in manifest.providers.values().map(Provider::record) {
             let current = desired.providers.get(&provider.name);
+            // A new store on the lattice's servers does not exist yet, and the deploy checks those servers when it creates the store.
+            let is_created = provider.uses_lattice_servers()
+                && super::lattice_stores::deployed(&provider, desired).is_none();
             if is_server(&provider.backend)
+                && !is_created
                 && current.map_or_else(
                     || takes_over_link(&provider, manifest, desired),
                     |current| !current.has_backend_of(&provider),

@@ -89,8 +89,9 @@ impl Mover {
             opened: Err("the backend can be opened only by the hosts that use it".to_owned()),
         };
         let has_no_data = !wanted.record.capability.is_store();
-        let needs_no_check =
-            is_single_host(&wanted.to.backend) && wanted.record.capability != Capability::Sql;
+        // No other provider can reach such a store, and on the lattice's servers it does not exist yet.
+        let needs_no_check = wanted.to.uses_lattice_servers()
+            || is_single_host(&wanted.to.backend) && wanted.record.capability != Capability::Sql;
         if !(has_no_data || needs_no_check || wanted.to.backend == OUTSIDE) {
             let open = async {
                 let folder = tempfile::tempdir()

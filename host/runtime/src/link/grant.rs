@@ -11,6 +11,7 @@ use weft_compose::record::LinkRecord;
 use weft_compose::{AppName, LinkTarget};
 
 use super::LinkTable;
+use crate::error::{CallError, ErrorKind};
 
 /// Why a call fails whose permission has been revoked.
 pub(crate) const REVOKED: &str = "the link leads to another app, whose `allowFrom` no longer lists this app";
@@ -54,9 +55,15 @@ impl LinkTable {
             .any(|grant| grant.capability.as_deref() == Some(capability))
     }
 
-    /// Like [`Self::has_lost_capability`], for the actor or the custom provider with this full name.
-    pub(crate) fn has_lost_target(&self, name: &str) -> bool {
-        self.revoked().any(|grant| grant.target.name() == Some(name))
+    /// Fails if the permission for the actor or the custom provider with this full name has been revoked since this table was made.
+    pub(crate) fn check_grant(&self, name: &str) -> Result<(), CallError> {
+        if self.revoked().any(|grant| grant.target.name() == Some(name)) {
+            return Err(CallError::refused(
+                ErrorKind::Denied,
+                Some(wasmtime::Error::msg(REVOKED)),
+            ));
+        }
+        Ok(())
     }
 
     fn revoked(&self) -> impl Iterator<Item = &Grant> {

@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use weft_servers::{Azure, Nats, Postgres, Redis, S3, eventually};
 
-use crate::support::guests::{COUNTER, HELLO};
+use crate::support::guests::{COUNTER, FETCH, HELLO, MESSENGER};
 use crate::support::lattice::{Lattice, component};
 use crate::support::{AppFile, Weft, assert_all_ok, assert_has, under_requests};
 
@@ -79,6 +79,20 @@ async fn begin(host: &Weft) -> TcpStream {
     stream
 }
 
+/// Begins a request whose guest waits for the body before it does anything else.
+async fn begin_post(host: &Weft, path: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(host.http).await.unwrap();
+    let head = format!(
+        "POST {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 1\r\nexpect: 100-continue\r\n\r\n"
+    );
+    stream.write_all(head.as_bytes()).await.unwrap();
+
+    let mut interim = *b"HTTP/1.1 100 Continue\r\n\r\n";
+    stream.read_exact(&mut interim).await.unwrap();
+    assert!(interim.starts_with(b"HTTP/1.1 100"));
+    stream
+}
+
 async fn finish(mut request: TcpStream) -> String {
     request.write_all(b"x").await.unwrap();
 
@@ -128,6 +142,10 @@ mod slow {
         switch_every_pair(&lattice, [&at("redis", &redis.url()), &rows, &own_nats]).await;
         switch_every_pair(&lattice, [&own_nats, &rows, "nats"]).await;
         switch_every_pair(&lattice, ["nats", &rows, "nats"]).await;
+
+        for host in &lattice.hosts {
+            assert!(!host.log().contains("its data is lost"), "{}", host.log());
+        }
     }
 
     #[tokio::test]
@@ -195,6 +213,83 @@ mod slow {
         lattice.cli(&["deploy", &owner("").arg(), "--break-callers"]);
         lattice.settle_with(9).await;
         assert_has(&finish(request).await, "no longer lists this app");
+    }
+
+    #[tokio::test]
+    async fn running_request_keeps_no_http_link_whose_permission_was_revoked() {
+        let lattice = Lattice::of(1).await;
+        let owner = |allowed: &str| {
+            AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: owner, actors: {{ hello: {{ component: {}, allowFrom: [{allowed}] }} }} }}",
+                component(HELLO)
+            ))
+        };
+        let caller = AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: app, routes: [{{ actor: front }}], actors: {{ front: {{ component: {},
+               limits: {{ timeout: 10m }}, links: {{ wasi:http/outgoing-handler: {{ actor: default/owner/hello }} }} }} }} }}",
+            component(FETCH)
+        ));
+        lattice.deploy(&owner("default/app")).await;
+        lattice.deploy(&caller).await;
+
+        let path = "/?url=http://hello/";
+        assert_has(&finish(begin_post(&lattice.hosts[0], path).await).await, "Hello");
+
+        let request = begin_post(&lattice.hosts[0], path).await;
+        lattice.cli(&["deploy", &owner("").arg(), "--break-callers"]);
+        lattice.settle_with(9).await;
+        assert_has(&finish(request).await, "HttpRequestDenied");
+    }
+
+    #[tokio::test]
+    async fn message_of_a_running_request_reaches_the_subscribers_of_a_replaced_or_renamed_provider() {
+        let post = |name: &str, backend: &str| {
+            AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: post, routes: [{{ actor: both }}],
+                   actors: {{ both: {{ component: {}, limits: {{ timeout: 10m }},
+                     links: {{ wasmcloud:messaging: {{ provider: {name} }}, wasi:keyvalue: {{ provider: counts }} }} }} }},
+                   providers: {{ {name}: {{ capability: messaging, backend: {backend} }}, counts: {{ capability: key-value, backend: memory }} }},
+                   subscriptions: [{{ provider: {name}, subject: orders.*, actor: both }}] }}",
+                component(MESSENGER)
+            ))
+        };
+        let lattice = Lattice::on(Nats::start_with_jetstream(""), 2, &["--body-pause", "10m"], &[]).await;
+        lattice.deploy(&post("events", "lattice")).await;
+
+        let successors = [
+            ("events", "jetstream"),
+            ("events", "lattice"),
+            ("renamed", "jetstream"),
+        ];
+        for (count, (name, backend)) in (1..).zip(successors) {
+            let request = begin_post(&lattice.hosts[1], "/publish/orders.created").await;
+            lattice.deploy(&post(name, backend)).await;
+            lattice.settle().await;
+            assert_has(&finish(request).await, "published");
+
+            eventually(
+                &format!("{name} on {backend} has delivered the message"),
+                async || lattice.hosts[0].get("/heard/x").await.text() == format!("{count} orders.created"),
+            )
+            .await;
+        }
+    }
+
+    #[tokio::test]
+    async fn refused_copy_back_into_a_replaced_file_lets_its_requests_finish() {
+        let redis = Redis::start();
+        let lattice = lattice_of(2, &app(IN_FILES)).await;
+
+        let request = begin(&lattice.hosts[1]).await;
+        lattice
+            .deploy(&app([&at("redis", &redis.url()), IN_FILES[1], IN_FILES[2]]))
+            .await;
+        let refused = lattice.hosts[0]
+            .cli_fails(1, &["deploy", &app(IN_FILES).arg(), "--copy"])
+            .await;
+
+        assert_has(&refused, "running requests still use the previous store");
+        assert_finishes(request, &["a refused copy"]).await;
     }
 
     #[tokio::test]

@@ -25,6 +25,10 @@ use crate::secret::opened::{OpenSecrets, redacted};
 /// The reason if data can't be moved.
 const UNSUPPORTED: &str = "only the data of key-value, SQL and blob stores can be moved, and only to a backend of the same capability";
 
+/// The reason if the target of a move is a replaced file that is still open.
+const STILL_USED: &str =
+    "running requests still use the previous store on this host: try again when they have ended";
+
 /// Copies the writes that a gate has tracked into the target of a move. After a failure they stay tracked, and the error is the
 /// reason for a condition.
 pub trait CopyTrackedWrites: Send + Sync {
@@ -286,8 +290,11 @@ impl OpenStores {
         };
         if self.retiring.iter().any(is_it) {
             self.withheld.waits_for_close = true;
-            self.replaced.must_close.push(wanted.name.clone());
-            return Err("the previous store on this host is still being read".to_owned());
+            // Without `replace`, the file's data will probably refuse the move, and a refused move must not fail requests.
+            if migration.replace {
+                self.replaced.must_close.push(wanted.name.clone());
+            }
+            return Err(STILL_USED.to_owned());
         }
 
         let used = secrets.of_provider(&wanted)?;

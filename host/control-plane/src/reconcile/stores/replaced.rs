@@ -1,14 +1,15 @@
 //! Keeps running requests working after their provider has been replaced or removed.
 //!
 //! Such a request finishes on the old store, and the store's home serves it to other hosts meanwhile. If the data has moved,
-//! the old store would lose the request's writes. The old provider then forwards its calls to the current one.
+//! the old store would lose the request's writes. The old provider then forwards its calls to the current one. So does a replaced
+//! provider of messages, because it has no subscribers.
 
 use std::sync::Arc;
 
-use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::BackendConfig;
 use weft_compose::record::ProviderRecord;
+use weft_compose::{Capability, LinkRecord, LinkTarget, ProviderName};
 use weft_providers::Provider;
 
 use super::moves::writes_running;
@@ -30,7 +31,45 @@ pub(super) fn is_abandoned(desired: &Desired, record: &ProviderRecord) -> bool {
     app.is_some_and(|app| app.abandoned.iter().any(|store| store.is_named_by(record)))
 }
 
+/// The provider to which all links of the removed provider `name` lead now, if there is one.
+fn new_name<'d>(name: &ProviderName, applied: &Desired, desired: &'d Desired) -> Option<&'d ProviderName> {
+    let links = applied.links.values().flat_map(|links| links.iter());
+    let links = links.filter(|link| link.target.name() == Some(name.as_str()));
+    let target_now = |link: &LinkRecord| {
+        let mut links = desired.links_of(&link.actor).iter();
+        let now = links.find(|now| now.interface == link.interface)?;
+        match &now.target {
+            LinkTarget::Provider { name, .. } if desired.allows(&link.actor.app_name(), &now.target) => {
+                Some(name)
+            }
+            _ => None,
+        }
+    };
+
+    let mut targets = links.map(target_now);
+    let first = targets.next()??;
+    targets.all(|other| other == Some(first)).then_some(first)
+}
+
 impl OpenStores {
+    /// Lets running requests publish where the subscribers are now. Call it after the subscriptions have switched.
+    pub(crate) fn follow_replaced_brokers(&self, applied: &Desired, desired: &Desired) {
+        let removed = self.providers.values();
+        let removed = removed.filter(|(record, _)| !desired.providers.contains_key(&record.name));
+        let replaced = self.retiring.iter().chain(removed);
+
+        for (old, provider) in replaced.filter(|(old, _)| old.capability == Capability::Messaging) {
+            let name = if desired.providers.contains_key(&old.name) {
+                Some(&old.name)
+            } else {
+                new_name(&old.name, applied, desired).filter(|name| desired.providers.contains_key(*name))
+            };
+            if let Some((_, current)) = name.and_then(|name| self.providers.get(name)) {
+                provider.forward_messages_to(current);
+            }
+        }
+    }
+
     /// Keeps a provider that goes out of use for the requests of other hosts.
     pub(super) fn note_replaced(&mut self, record: &ProviderRecord, provider: &Provider) {
         let user = Arc::new(provider.with_revision(provider.revision));

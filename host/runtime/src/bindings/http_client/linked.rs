@@ -273,6 +273,8 @@ async fn to_actor(
     ]);
     let sent = async {
         let due = begun?;
+        call.target().links.check_grant(actor.name.as_str())?;
+
         let missing = || wasmtime::format_err!("{} does not exist, or exports no HTTP handler", actor.name);
         let target = actor.callee.zip(call.state.actor_http.as_ref());
         let (callee, host) =
