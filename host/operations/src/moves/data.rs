@@ -12,6 +12,7 @@ use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
 use weft_compose::release::Feature;
 use weft_control_plane::same_store::is_same_store;
+use weft_control_plane::condition::ConditionKind;
 use weft_lattice::control::Index;
 use weft_providers::{Backend, Gate, blob_store, key_value};
 
@@ -116,11 +117,19 @@ impl Mover {
                 },
             };
             if started.elapsed() > CHECK_WAIT {
-                return Err(reason);
+                return Err(self.local_obstacle(&record.provider).unwrap_or(reason));
             }
             self.reports.set_waiting(&record.provider, Some(reason));
             sleep(BACKOFF_MIN).await;
         }
+    }
+
+    /// Why this host cannot take the current step of a move. That condition ends with the move, so its error must repeat it.
+    fn local_obstacle(&self, name: &ProviderName) -> Option<String> {
+        let progress = self.progress.borrow();
+        let mut conditions = progress.conditions.iter();
+        let found = conditions.find(|found| found.kind == ConditionKind::Move && found.object == name.as_str())?;
+        Some(format!("the new backend could not be opened: {}", found.reason))
     }
 
     /// Refuses a copy from a store into itself.

@@ -285,7 +285,7 @@ mod slow {
             .deploy(&app([&at("redis", &redis.url()), IN_FILES[1], IN_FILES[2]]))
             .await;
         let refused = lattice.hosts[0]
-            .cli_fails(1, &["deploy", &app(IN_FILES).arg(), "--copy"])
+            .cli_fails(3, &["deploy", &app(IN_FILES).arg(), "--copy"])
             .await;
 
         assert_has(&refused, "running requests still use the previous store");

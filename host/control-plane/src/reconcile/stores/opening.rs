@@ -175,9 +175,15 @@ impl OpenStores {
 
     /// Takes the retiring provider that has the files of `record` open, if there is one: a file can't be opened twice.
     fn reuse_retiring(&mut self, record: &ProviderRecord) -> Option<Provider> {
-        if record.backend == MEMORY || !is_single_host(&record.backend) {
+        if !is_single_host(&record.backend) {
             return None;
         }
+        // A store in memory starts empty, unless other hosts may still call its predecessor, which has the same name.
+        let is_called = |(kept, _): &(ProviderRecord, _)| is_same_store(self.mesh.as_deref(), kept, record);
+        if record.backend == MEMORY && !self.kept_for_others.iter().any(is_called) {
+            return None;
+        }
+
         let (at, provider) = self
             .retiring
             .iter()
