@@ -2,7 +2,7 @@
 //!
 //! Owns the transfer ([`pull`], [`serve`]), and ensures that nothing is stored whose digest does not match. Must not
 //! know what the bytes are, nor where they are stored: that is a [`Store`]. However large an artifact is, at most
-//! [`WINDOW`] chunks of it are in memory.
+//! [`WINDOW`] chunks of it are in memory, unless it arrives as a patch against an artifact that the store has.
 //!
 //! Each digest is fetched by one task at a time, which continues if the requester has gone.
 
@@ -34,12 +34,14 @@ use crate::transport::{Served, Transport, TransportError};
 /// The most bytes in one request: large enough that the cost of the message hardly counts, and small enough that calls
 /// of other hosts are not delayed much.
 pub const CHUNK_LEN_MAX: usize = 256 << 10;
+/// The longest patch, which both hosts hold in memory. An artifact with a longer patch is sent as a whole.
+pub const PATCH_LEN_MAX: usize = 32 << 20;
 /// The size of a reply without its data, in bytes.
 const REPLY_OVERHEAD: usize = 256;
 /// The number of chunks of one artifact that are requested at once. 2 MiB saturate a link with 160 Mbit/s and a round
 /// trip of 100 ms.
 pub const WINDOW: usize = 8;
-/// Artifacts that are fetched at once; the others are queued. With the window, this bounds the memory to 8 MiB.
+/// Artifacts that are fetched at once; the others are queued. With the window, this bounds the memory to 8 MiB, apart from patches.
 const FETCHES_AT_ONCE: usize = 4;
 /// Artifacts that are fetched or queued: more than an app has actors.
 const FETCHES_MAX: usize = 1_024;
@@ -83,6 +85,19 @@ pub trait Store: Send + Sync + 'static {
     /// Checks the stored bytes against the digest, and deletes them if they don't match. Returns whether the artifact
     /// is present after that.
     fn verify(&self, digest: ArtifactDigest) -> BoxFuture<'static, bool>;
+
+    /// Returns a stored artifact that `digest` replaces, if one is known and a patch against it is worthwhile.
+    fn base_of(&self, digest: ArtifactDigest) -> Option<ArtifactDigest>;
+
+    /// Notes that `digest` replaces `base`.
+    fn note_base(&self, digest: ArtifactDigest, base: ArtifactDigest);
+
+    /// Returns the patch from `base` to `digest`, if the store has both and the patch has at most [`PATCH_LEN_MAX`] bytes. The work
+    /// continues if the future is dropped, and repeated calls are cheap.
+    fn patch(&self, digest: ArtifactDigest, base: ArtifactDigest) -> BoxFuture<'static, Option<Bytes>>;
+
+    /// Applies a patch to `base`. The result has at most [`Self::len_max`] bytes.
+    fn patched(&self, base: ArtifactDigest, patch: Bytes) -> BoxFuture<'static, io::Result<Vec<u8>>>;
 
     /// The longest artifact that is accepted, in bytes.
     fn len_max(&self) -> u64;
@@ -321,7 +336,10 @@ impl Artifacts {
     async fn ask_to_fetch(&self, digest: ArtifactDigest, to: &Address) -> Result<(), ReplicateError> {
         let shared = &self.0.shared;
         let subject = shared.subjects.artifact(to.as_str())?;
-        let operation = ArtifactOperation::Fetch(shared.address.clone());
+        let operation = ArtifactOperation::Fetch {
+            from: shared.address.clone(),
+            base: shared.store.base_of(digest),
+        };
         let message = ArtifactRequest { digest, operation }.encode();
         let (mut backoff, mut unanswered) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), 0);
         loop {

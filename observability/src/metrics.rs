@@ -117,6 +117,7 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &ARTIFACT_KEPT,
         &ARTIFACT_SIZE,
         &COMPONENT_IMAGES_SIZE,
+        &COMPONENT_TEMPLATES,
         &COMPONENT_LOADED,
         &COMPONENT_PENDING,
         &POOL_SLOTS,

@@ -15,6 +15,13 @@ pub struct ArtifactQuery {
     pub name: Option<String>,
 }
 
+/// How a component is pushed.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PushQuery {
+    /// The digest of a stored component that this one replaces. The body may then be a patch, as `zstd --patch-from` writes it.
+    pub base: Option<String>,
+}
+
 /// A stored component.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Artifact {

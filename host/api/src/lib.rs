@@ -52,7 +52,7 @@ mod trace;
 mod verbosity;
 
 pub use archive::{Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords};
-pub use artifact::{Artifact, ArtifactQuery, Artifacts, Collect, Collected, Pushed};
+pub use artifact::{Artifact, ArtifactQuery, Artifacts, Collect, Collected, PushQuery, Pushed};
 pub use backup::{
     BackupQuery, BackupStatus, BeginBackup, BeginRestore, FetchFile, SendBlocks, StoreFile, StoreFiles,
     StoredBackup, StoredBackups, Transfer, TransferQuery, TransferStep,

@@ -206,12 +206,13 @@ operations! {
     GET_ARTIFACT: <Empty, Empty, Wasm> = GET("/v1/artifacts/{digest}", Admin, Controller, Safe)
         .summary("Returns a component, which this host or another one stores")
         .answers("The component.");
-    PUT_ARTIFACT: <Empty, Wasm, Pushed> = PUT("/v1/artifacts/{digest}", Namespace, ComponentKeeper, Safe)
+    PUT_ARTIFACT: <PushQuery, Wasm, Pushed> = PUT("/v1/artifacts/{digest}", Namespace, ComponentKeeper, Safe)
         .summary("Pushes a component, which manifests can then name by its digest")
         .about("The host checks the body against the digest and compiles it before it answers, so that a stored component can run. \
             Two pushes are accepted at once; others wait for up to two minutes. Clients that can only send short messages \
-            send parts in order, each with `Content-Range: bytes FIRST-LAST/TOTAL`; each but the last is answered `more: true`.")
-        .takes("The component, by default at most 256 MiB.")
+            send parts in order, each with `Content-Range: bytes FIRST-LAST/TOTAL`; each but the last is answered `more: true`. \
+            If a patch is rejected with the code `digest`, send the whole component.")
+        .takes("The component, by default at most 256 MiB, or a patch against `base`.")
         .answers("The component can run on this host and is stored.");
     DEPLOY: <Empty, Deploy, Changed> = POST("/v1/deploy", Namespace, Leader, ById)
         .summary("Deploys an app by its manifest")

@@ -92,10 +92,10 @@ impl<Q: Serialize, R> Op<Q, Octets, R> {
     }
 }
 
-impl<R> Op<Empty, Wasm, R> {
-    /// The request that uploads a component.
-    pub fn component(&self, bytes: Bytes) -> ApiRequest<R> {
-        self.build(self.path.to_owned(), bytes)
+impl<Q: Serialize, R> Op<Q, Wasm, R> {
+    /// The request that pushes a component or a patch.
+    pub fn component(&self, query: &Q, bytes: Bytes) -> ApiRequest<R> {
+        self.build(with_query(self.path, query), bytes)
     }
 }
 

@@ -130,6 +130,16 @@ impl Deployer {
     ) -> Self {
         let pinning = progress.clone();
         components.set_pins(move || artifacts::pins(&pinning.borrow().desired));
+
+        let applied = progress.clone();
+        components.set_deployed(Box::new(move || {
+            let desired = Some(applied.borrow())
+                .filter(|progress| progress.rounds > 0)?
+                .desired
+                .clone();
+            Some(artifacts::deployed_actors(&desired))
+        }));
+
         Self {
             control,
             components,

@@ -404,6 +404,17 @@ impl Desired {
         }
     }
 
+    /// An actor with the component that a rollback would give it. The inputs of an earlier initialization are unknown.
+    pub(crate) fn before_last_deploy(&self, actor: &ActorRecord) -> Option<ActorRecord> {
+        let before = self.apps.get(&actor.name.app_name())?.before.as_ref()?;
+        let component = before.components.get(actor.name.name())?;
+
+        (*component != actor.component && !actor.preinitialize).then(|| ActorRecord {
+            component: component.clone(),
+            ..actor.clone()
+        })
+    }
+
     /// The links of an actor.
     pub fn links_of(&self, actor: &ActorName) -> &[LinkRecord] {
         self.links.get(actor).map_or(&[], |links| links.as_slice())

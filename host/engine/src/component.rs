@@ -2,9 +2,10 @@
 //!
 //! - [`aot`] caches machine code, and [`shared`] shares it between the hosts of one user.
 //! - [`compile`] generates machine code in a child process, after [`rewrite`] has made the component restorable.
-//! - `template` reuses the machine code of a component that differs only in its data.
+//! - `split` separates the code of a component from its [`memory_module`], so that apps share machine code.
+//! - `template` reuses the machine code of a component that is not split, if it differs only in its data.
 //! - [`preinitialize`] is the exception that runs a component: it saves the state after the component's initialization.
-//! - [`start_up`] joins machine code with the memory that an actor's start-up has left.
+//! - [`start_up`] keeps the memory that an actor's start-up has left.
 //! - [`description`] stores the imports and exports of a component that is not loaded.
 //! - [`inspect`] produces the output of `weft inspect`.
 //!
@@ -18,11 +19,13 @@ pub mod exported;
 mod functions;
 pub mod imports;
 pub mod inspect;
+pub mod memory_module;
 pub mod preinitialize;
 pub mod rewrite;
 pub mod shared;
 pub mod signature;
 mod slots;
+mod split;
 pub mod start_up;
 mod template;
 mod unused;

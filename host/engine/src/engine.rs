@@ -50,8 +50,10 @@ const SLOTS_FALLBACK: u32 = 1_000;
 const SLOTS_MIN: u32 = 16;
 /// The most core instances in one component. In the pool, they are only a counter.
 pub const CORE_INSTANCES_MAX: u32 = 30;
+/// A template has up to three more instances: for its memory, its variables and the handles of its start-up.
+pub const CORE_INSTANCES_PER_SLOT: u32 = CORE_INSTANCES_MAX + 3;
 /// The version of [`crate::component::rewrite`], which is part of the name under which machine code is cached.
-pub(crate) const REWRITE_VERSION: u32 = 4;
+pub(crate) const REWRITE_VERSION: u32 = 5;
 /// Tables of one component: the main module's and its shim's.
 pub(crate) const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.
@@ -273,6 +275,11 @@ impl Engine {
         self.wasmtime.read().clone()
     }
 
+    /// How its components are called.
+    pub fn abi(&self) -> Abi {
+        self.abi
+    }
+
     /// The resources of the pool, and how to get more.
     pub fn report(&self) -> &PoolReport {
         self.growth
@@ -368,6 +375,15 @@ pub(crate) fn compile_engine(
     Ok(wasmtime::Engine::new(&config)?)
 }
 
+/// The engine with which a host compiles memory modules. It starts no threads, and stores any initial memory as an image.
+pub(crate) fn module_engine(profile: Profile) -> wasmtime::Result<wasmtime::Engine> {
+    wasmtime::Engine::new(
+        base_config(profile, Abi::Sync)
+            .parallel_compilation(false)
+            .memory_guaranteed_dense_image_size(u64::MAX),
+    )
+}
+
 /// Settings that affect machine code, so they must be the same in the compile process and in the host.
 fn base_config(profile: Profile, abi: Abi) -> Config {
     let mut config = Config::new();
@@ -414,7 +430,7 @@ fn shared_slots(maps: u64, sync_slots: u32, async_slots: u32) -> u32 {
 fn pool_config(profile: Profile, abi: Abi, slots: u32, pagemap_scan: bool) -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(slots)
-        .total_core_instances(slots.saturating_mul(CORE_INSTANCES_MAX))
+        .total_core_instances(slots.saturating_mul(CORE_INSTANCES_PER_SLOT))
         .total_memories(slots)
         // A component with exceptions has a heap for them, which also takes one of the memories.
         .total_gc_heaps(slots)
@@ -424,7 +440,7 @@ fn pool_config(profile: Profile, abi: Abi, slots: u32, pagemap_scan: bool) -> Po
         .table_elements(TABLE_ELEMENTS_MAX)
         .max_memories_per_module(4)
         .max_tables_per_module(4)
-        .max_core_instances_per_component(CORE_INSTANCES_MAX)
+        .max_core_instances_per_component(CORE_INSTANCES_PER_SLOT)
         .max_memories_per_component(8)
         .max_tables_per_component(12)
         .max_unused_warm_slots(WARM_SLOTS_MAX.min(slots))

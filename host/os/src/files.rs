@@ -3,8 +3,25 @@
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+
+/// Writes `bytes` at `offset` into a part of `file` that is still empty. Blocks of zeros are skipped, so that they take no space.
+///
+/// # Errors
+/// If the file can't be written.
+pub fn write_with_holes(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    const ZEROS: [u8; 4096] = [0; 4096];
+
+    let mut start = 0;
+    for (at, block) in (0..).step_by(ZEROS.len()).zip(bytes.chunks(ZEROS.len())) {
+        if block == ZEROS {
+            file.write_all_at(&bytes[start..at], offset + start as u64)?;
+            start = at + block.len();
+        }
+    }
+    file.write_all_at(&bytes[start..], offset + start as u64)
+}
 
 /// Creates a folder (0700) if it does not exist.
 ///

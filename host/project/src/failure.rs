@@ -33,6 +33,8 @@ pub struct Failure {
     pub message: String,
     /// The errors that a host has found in a manifest, with their positions in the text that the host received.
     pub faults: Option<weft_compose::Faults>,
+    /// The code with which a host has refused the request.
+    pub code: Option<String>,
 }
 
 impl Failure {
@@ -55,6 +57,7 @@ impl Failure {
             exit,
             message: message.into(),
             faults: None,
+            code: None,
         }
     }
 }

@@ -4,7 +4,7 @@
 //! [`self::lazy`]), and unloaded after a long idle time or when too many components are loaded. Actors with the same
 //! component share it. This module must not know actors.
 //!
-//! [`stored`] decides which artifacts stay on disk, [`exchange`] transfers components between hosts, and [`files`]
+//! [`stored`] decides which artifacts stay on disk, [`exchange`] transfers components between hosts, as a [`patch`] if it can, and [`files`]
 //! unpacks the files of actors. [`preinitialized`] provides the components of actors with `preinitialize`, [`started`]
 //! keeps the state of actors after their start-up, and [`prepare`] compiles components before calls need them.
 //!
@@ -15,6 +15,7 @@ mod descriptions;
 mod exchange;
 pub mod files;
 pub mod lazy;
+pub mod patch;
 mod preinitialized;
 pub mod prepare;
 pub mod started;
@@ -30,9 +31,11 @@ use std::{fs, io};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::Instrument as _;
 use weft_capabilities::error_chain;
 use weft_engine::component::aot::authenticate;
 use weft_engine::component::description::Description;
@@ -45,14 +48,15 @@ use weft_observability::trace::step::traced;
 use weft_observability::{HostMetrics, step};
 use weft_os::files::write_whole;
 
+use self::exchange::Patches;
 use self::lazy::{LazyComponent, Loaded};
-use self::prepare::Preparations;
+use self::prepare::{DeployedActors, Preparations};
 use self::started::Images;
 pub use self::stored::{Artifact, BYTES_MAX, Pins};
 use crate::loader::{LoadedComponent, Loader};
 
-/// The most components that are loaded at once, if the kernel's limits allow it. Each component needs an open file and
-/// four of the memory mappings that the pool leaves free.
+/// The most components that are loaded at once, if the kernel's limits allow it. Each component needs one or two open files, and
+/// about four of the memory mappings that the pool leaves free.
 const LOADED_MAX: usize = 1_024;
 /// Loaded components can use the open-file limit divided by this number. Connections need most of the rest.
 const OPEN_FILES_SHARE: u64 = 8;
@@ -138,7 +142,9 @@ pub struct Components {
     /// Number of components on disk, and their bytes, for metrics.
     stored: [AtomicU64; 2],
     pins: OnceLock<Box<dyn Fn() -> Pins + Send + Sync>>,
+    deployed: OnceLock<Box<DeployedActors>>,
     fetch: OnceLock<Arc<dyn Fetch>>,
+    patches: Patches,
     this: Weak<Self>,
 }
 
@@ -219,6 +225,9 @@ pub enum ArtifactError {
     /// The component can't be run.
     #[error(transparent)]
     Component(#[from] ComponentError),
+    /// The host stopped during the compilation.
+    #[error("the host stopped before it had compiled the component")]
+    Stopping,
     /// Loading it panicked, or the host stopped meanwhile.
     #[error("loading a component was interrupted")]
     Broken(#[source] tokio::task::JoinError),
@@ -257,7 +266,9 @@ impl Components {
             bytes_max: AtomicU64::new(BYTES_MAX),
             stored: Default::default(),
             pins: OnceLock::new(),
+            deployed: OnceLock::new(),
             fetch: OnceLock::new(),
+            patches: Patches::default(),
             this: this.clone(),
         });
         components.recount();
@@ -292,6 +303,7 @@ impl Components {
                 _ = ticks.tick() => {}
             }
             self.clock.fetch_add(1, Ordering::Relaxed);
+            self.patches.drop_old();
             for cold in self.all_loaded() {
                 if cold.idle_ticks() > idle_ticks {
                     self.evict(&cold, Eviction::Idle);
@@ -308,9 +320,43 @@ impl Components {
     /// # Errors
     /// [`ArtifactError`].
     pub async fn add(&self, component: ComponentBytes) -> Result<Arc<LazyComponent>, ArtifactError> {
+        let slot = self.slot(component.digest).lock_owned().await;
+        self.add_to(slot, component).await
+    }
+
+    /// Like [`Self::add`], but the compilation continues if the future is dropped, and a repeated call waits for it. `permit` is held
+    /// until the compilation ends.
+    ///
+    /// # Errors
+    /// [`ArtifactError`].
+    pub async fn add_in_task(
+        self: &Arc<Self>,
+        component: ComponentBytes,
+        permit: impl Send + 'static,
+    ) -> Result<Arc<LazyComponent>, ArtifactError> {
+        let slot = self.slot(component.digest).lock_owned().await;
+        let this = self.clone();
+        let task = async move {
+            let _permit = permit;
+            this.add_to(slot, component).await
+        };
+
+        let task = self
+            .stop
+            .clone()
+            .run_until_cancelled_owned(task.in_current_span());
+        let added = self.loads.spawn_on(task, &self.runtime).await;
+        added
+            .map_err(ArtifactError::Broken)?
+            .ok_or(ArtifactError::Stopping)?
+    }
+
+    async fn add_to(
+        &self,
+        mut slot: OwnedMutexGuard<Weak<LazyComponent>>,
+        component: ComponentBytes,
+    ) -> Result<Arc<LazyComponent>, ArtifactError> {
         let digest = component.digest;
-        let slot = self.slot(digest);
-        let mut slot = slot.lock().await;
         let found = match self.find(&slot, digest) {
             Some(found) if self.loader.is_compiled(digest, found.description.abi) => found,
             found => self.make(&component, found).await?,
@@ -367,6 +413,11 @@ impl Components {
     /// Number of loaded components.
     pub fn loaded_len(&self) -> usize {
         self.all_loaded().len()
+    }
+
+    /// The number of loaded templates, each of which serves all components with the same code.
+    pub fn templates_len(&self) -> usize {
+        self.loader.cache().templates_len()
     }
 
     /// The most components that are loaded at once.
@@ -436,6 +487,9 @@ impl Components {
         self.metrics.component_load(loaded.is_ok());
         let loaded = Arc::new(loaded.map_err(|error| error_chain(&error))?);
         self.put(&component, loaded.clone());
+        if component.started.is_some() {
+            self.make_room(&component);
+        }
         Ok(loaded)
     }
 
@@ -497,6 +551,7 @@ impl Components {
     /// Unloads all components. Each is loaded again at its next call. The pool releases the memory that it keeps for a
     /// component when the last reference to the component and its last instance are dropped.
     pub fn release(&self) -> Vec<Arc<LoadedComponent>> {
+        self.loader.cache().release_templates();
         let all = self.all_loaded();
         all.iter()
             .filter_map(|component| self.evict(component, Eviction::Memory))

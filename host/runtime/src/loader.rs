@@ -3,16 +3,15 @@
 mod interfaces;
 
 use std::borrow::Cow;
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
-use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker};
+use wasmtime::component::{ComponentExportIndex, InstancePre, Linker};
 use wasmtime_wasi_http::p2::bindings::ProxyIndices;
 use weft_engine::admission::PoolSlots;
-use weft_engine::component::aot::{AotCache, AotError};
+use weft_engine::component::aot::{AotCache, AotError, Code, Memory};
 use weft_engine::component::compile::CompileError;
 use weft_engine::component::description::Description;
 use weft_engine::component::imports::{
@@ -20,8 +19,8 @@ use weft_engine::component::imports::{
 };
 use weft_engine::component::preinitialize::actor::Inputs;
 use weft_engine::component::preinitialize::handles::KeptHandles;
-use weft_engine::component::start_up::{Image, ImageTemplate, StartUpExport};
-use weft_engine::component::{ComponentBytes, ComponentError, inspect};
+use weft_engine::component::start_up::{Image, ImageError, StartUpExport, State};
+use weft_engine::component::{ComponentBytes, ComponentError, inspect, memory_module};
 use weft_engine::digest::Digest;
 use weft_engine::engine::{Abi, Engine, EngineError};
 use weft_observability::HostMetrics;
@@ -43,6 +42,8 @@ pub struct LoadedComponent {
     pub(crate) restorable: Option<Arc<Restorable>>,
     /// The most handles in one of its instances.
     pub(crate) handles_max: usize,
+    /// The memory that it imports, if its machine code is a template.
+    memory: Option<Memory>,
     /// The handles that its initialization left open, if there are any.
     pub(crate) kept_handles: Option<KeptHandles>,
     /// The export that must run before each invocation, because the component is not in its state after the start-up.
@@ -265,9 +266,9 @@ impl Loader {
         self.engines().iter().any(|engine| self.cache.has(engine, digest))
     }
 
-    /// See [`AotCache::has_room_beside`].
-    pub(crate) fn has_room_beside(&self, needed: &HashSet<Digest>) -> bool {
-        self.cache.has_room_beside(&self.engines(), needed)
+    /// The cache of machine code.
+    pub(crate) fn cache(&self) -> &AotCache {
+        &self.cache
     }
 
     fn engines(&self) -> Vec<Arc<Engine>> {
@@ -359,43 +360,47 @@ impl Loader {
         loaded: &LoadedComponent,
         export: StartUpExport,
     ) -> Result<LoadedComponent, ComponentError> {
-        let (component, path) = (loaded.pre.component().clone(), loaded.digest.to_string());
+        let code = Code {
+            component: loaded.pre.component().clone(),
+            memory: loaded.memory.clone(),
+            kept_handles: None,
+        };
+        let path = loaded.digest.to_string();
         let stage = Stage::Sealed(export);
         self.link(
             &self.target,
             loaded.abi,
             loaded.digest,
             Path::new(&path),
-            component,
+            code,
             stage,
         )
     }
 
-    /// Compiles a template, unless the cache has its machine code.
-    pub(crate) async fn compile_template(&self, template: &ImageTemplate) -> Result<(), AotError> {
-        template.compile(&self.cache, &self.target.engine).await
+    /// Saves the `state` that a start-up of the component `digest` has left. This blocks.
+    pub(crate) fn save_image(&self, digest: Digest, state: State) -> Result<Image, ImageError> {
+        Image::new(&self.cache, &self.target.engine, digest, state)
     }
 
-    /// Fills a compiled template with `memory`. This blocks.
-    pub(crate) fn fill(&self, template: &ImageTemplate, memory: &[u8]) -> Result<Image, AotError> {
-        Image::new(&self.cache, &self.target.engine, template, memory)
-    }
-
-    /// Loads the image of the component `digest`.
+    /// Loads the image of the component `digest`. This blocks.
     pub(crate) fn load_image(
         &self,
         digest: Digest,
         image: &Image,
     ) -> Result<LoadedComponent, ComponentError> {
-        let (target, path) = (self.target(Abi::Sync)?, PathBuf::from(digest.to_string()));
-        let component = image
-            .load(&target.engine)
+        let started = std::time::Instant::now();
+        let target = self.target(Abi::Sync)?;
+        let path = PathBuf::from(digest.to_string());
+        let code = image
+            .load(&self.cache, &target.engine)
             .map_err(|source| ComponentError::Refused {
                 path: path.clone(),
                 source,
             })?;
 
-        self.link(&target, Abi::Sync, digest, &path, component, Stage::Started)
+        let loaded = self.link(&target, Abi::Sync, digest, &path, code, Stage::Started)?;
+        self.metrics.component_loaded(started.elapsed());
+        Ok(loaded)
     }
 
     fn link(
@@ -404,9 +409,14 @@ impl Loader {
         abi: Abi,
         digest: Digest,
         path: &Path,
-        component: Component,
+        code: Code,
         stage: Stage,
     ) -> Result<LoadedComponent, ComponentError> {
+        let Code {
+            component,
+            memory,
+            kept_handles,
+        } = code;
         let imports = actor_imports(&component);
         let unlinked = inspect::unlinked(&component, &imports);
         if !unlinked.is_empty() {
@@ -433,6 +443,12 @@ impl Loader {
                 .seal(linker.to_mut(), &component)
                 .map_err(refused)?;
         }
+        if let Some(memory) = &memory {
+            let mut root = linker.to_mut().root();
+            root.module(memory_module::IMPORT, &memory.module)
+                .map_err(refused)?;
+        }
+
         let pre = linker.instantiate_pre(&component).map_err(refused)?;
         let (functions, signatures) = exported_interfaces(&component)
             .iter()
@@ -462,9 +478,10 @@ impl Loader {
                 .engine
                 .will_outgrow(component.engine())
                 .then(|| target.engine.clone()),
-            restorable: Restorable::of(&component),
+            restorable: Restorable::of(&component, memory.as_ref().map(|memory| memory.reserve_pages)),
             handles_max: handles_max(&component),
-            kept_handles: KeptHandles::of(&component),
+            memory,
+            kept_handles,
             start_up: start_up.and_then(|name| component.get_export_index(None, name)),
             is_sealed,
             has_image: None,

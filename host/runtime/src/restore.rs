@@ -93,8 +93,9 @@ pub(crate) struct Restorable {
 }
 
 impl Restorable {
-    /// Finds the exports that the rewrite added. Returns `None` if the component was not rewritten.
-    pub(crate) fn of(component: &Component) -> Option<Arc<Self>> {
+    /// Finds the exports that the rewrite added. Returns `None` if the component was not rewritten. A template has the `imported_reserve`
+    /// of its memory module, in pages.
+    pub(crate) fn of(component: &Component, imported_reserve: Option<u64>) -> Option<Arc<Self>> {
         let (ty, mut outermost, mut parts) = (component.component_type(), None, Vec::new());
         for (name, _) in ty.exports(component.engine()) {
             let Some(rest) = name.strip_prefix(EXPORT_PREFIX) else {
@@ -103,7 +104,7 @@ impl Restorable {
             let pages = rest.split(PART_INFIX).next()?.parse::<u16>().ok();
             let found = Self {
                 export: component.get_export_index(None, name)?,
-                reserve: pages.map(|pages| u64::from(pages) * PAGE_LEN),
+                reserve: pages.map(|pages| imported_reserve.unwrap_or(pages.into()) * PAGE_LEN),
                 image: OnceLock::new(),
                 parts: Vec::new(),
             };

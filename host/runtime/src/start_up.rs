@@ -120,7 +120,6 @@ impl StartUp<'_> {
 
         Recipe {
             actor: record.name.clone(),
-            memory_len_max: record.limits.memory_bytes,
             hash_seed,
             redaction: redaction.clone(),
             starter: Box::new(Settings {

@@ -14,7 +14,7 @@ use wasmtime_wasi::{WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 use wasmtime_wasi_tls::{WasiTlsCtx, WasiTlsCtxView, WasiTlsView};
 use weft_compose::Limits;
-use weft_engine::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
+use weft_engine::engine::{CORE_INSTANCES_PER_SLOT, TABLE_ELEMENTS_MAX};
 use weft_engine::memory::guests::Share;
 use weft_engine::profiler;
 
@@ -544,7 +544,7 @@ impl ResourceLimiter for MemoryAccount {
     }
 
     fn instances(&self) -> usize {
-        CORE_INSTANCES_MAX as usize
+        CORE_INSTANCES_PER_SLOT as usize
     }
 
     fn tables(&self) -> usize {

@@ -4,6 +4,9 @@
 //! wrong, it is unknown which host sent bad bytes, so the last one is asked for the whole artifact. So one host that
 //! has the artifact and replies is enough, whatever the others do, and a copy is only reported as damaged if all bytes
 //! came from it.
+//!
+//! If the store has the artifact that this one replaces, each host is first asked for a patch. Whatever is wrong with a patch, the same
+//! host is then asked for the whole artifact.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +18,10 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use sha2::{Digest as _, Sha256};
 use weft_util::Backoff;
 
-use super::{ArtifactDigest, FetchError, PAUSE_MAX, Part, REPLY_MAX, Shared, Stored, TRIES_MAX, WINDOW};
+use super::{
+    ArtifactDigest, CHUNK_LEN_MAX, FetchError, PATCH_LEN_MAX, PAUSE_MAX, Part, REPLY_MAX, Shared, Stored,
+    TRIES_MAX, WINDOW,
+};
 use crate::envelope::{
     ArtifactOperation, ArtifactReply, ArtifactRequest, EnvelopeError, Failure, FailureKind,
 };
@@ -157,11 +163,17 @@ async fn copy(
     source: &Address,
     building: &mut PartialArtifact,
 ) -> Result<(), Stop> {
-    let chunks = ChunkReader {
+    let mut chunks = ChunkReader {
         shared,
         subject: shared.subjects.artifact(source.as_str())?,
         digest,
+        base: shared.store.base_of(digest).filter(|_| building.len == 0),
     };
+    if copy_by_patch(&chunks, building).await? {
+        return Ok(());
+    }
+    chunks.base = None;
+
     let len_max = shared.chunk_len_max();
     // The first reply has the length, and shows how much the source sends at once.
     let mut first = chunks.read(building.len, len_max as u64).await?;
@@ -194,6 +206,38 @@ async fn copy(
     Ok(())
 }
 
+/// Fills the empty `building` from the patch that `chunks` reads. Returns `false` if the whole artifact must be copied instead.
+async fn copy_by_patch(chunks: &ChunkReader<'_>, building: &mut PartialArtifact) -> Result<bool, Stop> {
+    let Some(base) = chunks.base else {
+        return Ok(false);
+    };
+    let digest = chunks.digest;
+    let patch = match chunks.read_patch().await {
+        Ok(patch) => patch,
+        Err(error @ SourceError::Transport(_)) => return Err(error.into()),
+        Err(error) => {
+            tracing::debug!(%digest, %base, %error, "a host sent no patch");
+            return Ok(false);
+        }
+    };
+
+    let len = patch.len();
+    let mut whole = Bytes::from(chunks.shared.store.patched(base, patch).await.unwrap_or_default());
+    while !whole.is_empty() {
+        building
+            .append(whole.split_to(whole.len().min(CHUNK_LEN_MAX)))
+            .await?;
+    }
+
+    if <[u8; 32]>::from(building.hash.clone().finalize()) == digest.0 {
+        tracing::info!(%digest, %base, bytes = len, "received an artifact as a patch");
+        return Ok(true);
+    }
+    tracing::warn!(%digest, %base, "a patch did not give the artifact, so one of the two hosts may have a damaged copy: fetching all of it");
+    building.restart().await.map_err(Stop::Store)?;
+    Ok(false)
+}
+
 /// Notifies `source` once that its copy is damaged. It verifies that itself.
 async fn report_damage(shared: &Shared, digest: ArtifactDigest, source: &Address) {
     let Ok(subject) = shared.subjects.artifact(source.as_str()) else {
@@ -211,12 +255,30 @@ struct ChunkReader<'s> {
     shared: &'s Shared,
     subject: Subject,
     digest: ArtifactDigest,
+    /// If set, the patch against this artifact is read instead.
+    base: Option<ArtifactDigest>,
 }
 
 impl ChunkReader<'_> {
+    async fn read_patch(&self) -> Result<Bytes, SourceError> {
+        let Stored { size, data } = self.read(0, self.shared.chunk_len_max() as u64).await?;
+        if size > PATCH_LEN_MAX as u64 || data.is_empty() {
+            return Err(SourceError::Contradiction("the patch is empty or too long"));
+        }
+
+        let step = data.len() as u64;
+        let offsets = (step..size).step_by(data.len());
+        let parts = offsets.map(|offset| self.read_exactly(offset, step.min(size - offset), size));
+        let rest: Vec<Bytes> = stream::iter(parts).buffered(WINDOW).try_collect().await?;
+        Ok([vec![data], rest].concat().concat().into())
+    }
+
     /// Reads at most `len` bytes. Retries if no reply arrives, because messages can be lost.
     async fn read(&self, offset: u64, len: u64) -> Result<Stored, SourceError> {
-        let operation = ArtifactOperation::Read { offset, len };
+        let operation = match self.base {
+            Some(base) => ArtifactOperation::ReadPatch { base, offset, len },
+            None => ArtifactOperation::Read { offset, len },
+        };
         let digest = self.digest;
         let message = ArtifactRequest { digest, operation }.encode();
         let (mut backoff, mut tries) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), 1);

@@ -1,6 +1,6 @@
 //! Serves artifacts to other hosts.
 //!
-//! Owns what this host does at their request: it reads chunks, fetches artifacts, and verifies copies that are reported
+//! Owns what this host does at their request: it reads chunks of artifacts and patches, fetches artifacts, and verifies copies that are reported
 //! as damaged. Each has a limit, beyond which requests are refused at once.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::transport::{Handler, Served, Serving, TransportError};
 const SERVED_MAX: usize = 64;
 /// The most requests to fetch that wait for the result. Further ones are told to ask again.
 const WAITING_MAX: usize = 16;
-/// How long a fetch request waits for the result. This is shorter than the sender's timeout.
+/// How long a request waits for a fetch or for a patch. This is shorter than the sender's timeout.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 struct Serve {
@@ -61,7 +61,13 @@ impl Handler for Serve {
             ArtifactOperation::Read { offset, len } => {
                 async move { Some(read(&artifacts, digest, offset, len).await.encode()) }.boxed()
             }
-            ArtifactOperation::Fetch(from) => {
+            ArtifactOperation::ReadPatch { base, offset, len } => {
+                async move { Some(read_patch(&artifacts, digest, base, offset, len).await.encode()) }.boxed()
+            }
+            ArtifactOperation::Fetch { from, base } => {
+                if let Some(base) = base {
+                    artifacts.0.shared.store.note_base(digest, base);
+                }
                 let wait_permits = self.wait_permits.clone();
                 async move { Some(fetch_from(&artifacts, digest, from, &wait_permits).await.encode()) }
                     .boxed()
@@ -109,11 +115,7 @@ async fn read(artifacts: &Artifacts, digest: ArtifactDigest, offset: u64, len: u
     let len_max = shared.chunk_len_max();
     let len = usize::try_from(len).map_or(len_max, |len| len.min(len_max));
     match shared.store.read(digest, offset, len).await {
-        Ok(Some(Stored { size, data })) => {
-            shared.counters.served_chunks.fetch_add(1, Relaxed);
-            shared.counters.served_bytes.fetch_add(data.len() as u64, Relaxed);
-            ArtifactReply::Part { size, data }
-        }
+        Ok(Some(stored)) => served(artifacts, stored),
         Ok(None) => ArtifactReply::failed(FailureKind::NotFound, "the artifact is not on that host"),
         Err(error) => {
             tracing::error!(%digest, %error, "failed to read an artifact for another host");
@@ -123,6 +125,36 @@ async fn read(artifacts: &Artifacts, digest: ArtifactDigest, offset: u64, len: u
             )
         }
     }
+}
+
+async fn read_patch(
+    artifacts: &Artifacts,
+    digest: ArtifactDigest,
+    base: ArtifactDigest,
+    offset: u64,
+    len: u64,
+) -> ArtifactReply {
+    let shared = &artifacts.0.shared;
+    let patch = match timeout(WAIT_MAX, shared.store.patch(digest, base)).await {
+        Ok(Some(patch)) => patch,
+        Ok(None) => return ArtifactReply::failed(FailureKind::NotFound, "that host has no such patch"),
+        Err(_) => {
+            return ArtifactReply::failed(FailureKind::Overloaded, "that host is still making the patch");
+        }
+    };
+
+    let size = patch.len() as u64;
+    let start = offset.min(size);
+    let end = size.min(start + len.min(shared.chunk_len_max() as u64));
+    let data = patch.slice(start as usize..end as usize);
+    served(artifacts, Stored { size, data })
+}
+
+fn served(artifacts: &Artifacts, Stored { size, data }: Stored) -> ArtifactReply {
+    let counters = &artifacts.0.shared.counters;
+    counters.served_chunks.fetch_add(1, Relaxed);
+    counters.served_bytes.fetch_add(data.len() as u64, Relaxed);
+    ArtifactReply::Part { size, data }
 }
 
 /// Fetches an artifact that `from` has.

@@ -1,4 +1,4 @@
-//! Requests between hosts about an artifact: read a part of it, fetch it from another host, or verify the copy.
+//! Requests between hosts about an artifact: read a part of it or of a patch, fetch it from another host, or verify the copy.
 
 use bytes::Bytes;
 
@@ -26,8 +26,22 @@ pub enum ArtifactOperation {
         /// The most bytes to return.
         len: u64,
     },
-    /// Fetch the artifact from the given host, unless it is present. The sender repeats this until it is present.
-    Fetch(Address),
+    /// Read a part of the patch that turns `base` into the artifact. Hosts up to 0.5 refuse this.
+    ReadPatch {
+        /// An artifact that the sender has.
+        base: ArtifactDigest,
+        /// The position of the first byte.
+        offset: u64,
+        /// The most bytes to return.
+        len: u64,
+    },
+    /// Fetch the artifact, unless it is present. The sender repeats this until it is present.
+    Fetch {
+        /// The host that has the artifact.
+        from: Address,
+        /// The artifact that it replaces.
+        base: Option<ArtifactDigest>,
+    },
     /// The requester received all bytes, and they do not match the digest: verify the stored copy.
     Damaged,
 }
@@ -52,22 +66,37 @@ impl ArtifactRequest {
     /// Encodes the request.
     pub fn encode(&self) -> Bytes {
         let fields = match self.operation {
-            ArtifactOperation::Read { .. } => 4,
-            ArtifactOperation::Fetch(_) | ArtifactOperation::Damaged => 3,
+            ArtifactOperation::ReadPatch { .. } => 5,
+            ArtifactOperation::Read { .. } | ArtifactOperation::Fetch { base: Some(_), .. } => 4,
+            ArtifactOperation::Fetch { base: None, .. } | ArtifactOperation::Damaged => 3,
         };
         let mut out = Writer::new(fields, 0);
         out.number("v", VERSION);
+
+        // Keys are in the order of canonical CBOR.
         match &self.operation {
             ArtifactOperation::Read { offset, len } => {
                 out.number("at", *offset);
                 out.number("len", *len);
+                out.bytes("sha", &self.digest.0);
             }
-            ArtifactOperation::Damaged => out.flag("bad", true),
-            ArtifactOperation::Fetch(_) => {}
-        }
-        out.bytes("sha", &self.digest.0);
-        if let ArtifactOperation::Fetch(from) = &self.operation {
-            out.truncated_text("from", from.as_str());
+            ArtifactOperation::ReadPatch { base, offset, len } => {
+                out.number("len", *len);
+                out.bytes("sha", &self.digest.0);
+                out.bytes("base", &base.0);
+                out.number("skip", *offset);
+            }
+            ArtifactOperation::Fetch { from, base } => {
+                out.bytes("sha", &self.digest.0);
+                if let Some(base) = base {
+                    out.bytes("base", &base.0);
+                }
+                out.truncated_text("from", from.as_str());
+            }
+            ArtifactOperation::Damaged => {
+                out.flag("bad", true);
+                out.bytes("sha", &self.digest.0);
+            }
         }
         out.finish()
     }
@@ -78,24 +107,43 @@ impl ArtifactRequest {
     /// [`EnvelopeError`]
     pub fn decode(bytes: &Bytes) -> Result<Self, EnvelopeError> {
         let fields = Reader::new(bytes)?;
-        let digest = fields.required("sha", fields.bytes("sha")?)?;
-        let digest = digest.as_ref().try_into();
-        let digest = digest.map_err(|_| field("sha", FieldError::Kind("32 bytes")))?;
-        let read = (fields.number("at")?, fields.number("len")?);
+        let digest = fields.required("sha", digest_in(&fields, "sha")?)?;
+        let base = digest_in(&fields, "base")?;
+
+        let read = (
+            fields.number("at")?,
+            fields.number("skip")?,
+            fields.number("len")?,
+        );
         let operation = match (read, fields.address("from")?, fields.flag("bad")?) {
-            ((Some(offset), Some(len)), None, None) => ArtifactOperation::Read { offset, len },
-            ((None, None), Some(from), None) => ArtifactOperation::Fetch(from),
-            ((None, None), None, Some(true)) => ArtifactOperation::Damaged,
+            ((Some(offset), None, Some(len)), None, None) => ArtifactOperation::Read { offset, len },
+            ((None, Some(offset), Some(len)), None, None) => ArtifactOperation::ReadPatch {
+                base: fields.required("base", base)?,
+                offset,
+                len,
+            },
+            ((None, None, None), Some(from), None) => ArtifactOperation::Fetch { from, base },
+            ((None, None, None), None, Some(true)) => ArtifactOperation::Damaged,
             _ => {
                 return Err(field(
                     "sha",
-                    FieldError::Kind("sent with either `at` and `len`, or `from`, or `bad`"),
+                    FieldError::Kind(
+                        "sent with either `at` and `len`, or `skip` and `len`, or `from`, or `bad`",
+                    ),
                 ));
             }
         };
-        let digest = ArtifactDigest(digest);
         Ok(Self { digest, operation })
     }
+}
+
+fn digest_in(fields: &Reader<'_>, name: &'static str) -> Result<Option<ArtifactDigest>, EnvelopeError> {
+    let digest = fields
+        .bytes(name)?
+        .map(|bytes| bytes.as_ref().try_into().map(ArtifactDigest));
+    digest
+        .transpose()
+        .map_err(|_| field(name, FieldError::Kind("32 bytes")))
 }
 
 impl ArtifactReply {

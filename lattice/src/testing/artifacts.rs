@@ -1,4 +1,4 @@
-//! An artifact store in memory, which can return wrong data.
+//! An artifact store in memory, which can return wrong data. Its patches are the bytes that follow the length of the base.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,6 +22,7 @@ pub struct MemoryStore(Arc<Mutex<Inner>>);
 #[derive(Default)]
 struct Inner {
     kept: BTreeMap<ArtifactDigest, Bytes>,
+    bases: BTreeMap<ArtifactDigest, ArtifactDigest>,
     /// Parts that are being written.
     parts: usize,
     reads: u64,
@@ -123,6 +124,25 @@ impl Store for MemoryStore {
             bytes: BytesMut::new(),
         };
         future::ready(Ok(Box::new(part) as Box<dyn Part>)).boxed()
+    }
+
+    fn base_of(&self, digest: ArtifactDigest) -> Option<ArtifactDigest> {
+        let base = self.lock().bases.get(&digest).copied();
+        base.filter(|base| self.has(*base))
+    }
+
+    fn note_base(&self, digest: ArtifactDigest, base: ArtifactDigest) {
+        self.lock().bases.insert(digest, base);
+    }
+
+    fn patch(&self, digest: ArtifactDigest, base: ArtifactDigest) -> BoxFuture<'static, Option<Bytes>> {
+        let both = self.get(digest).zip(self.get(base));
+        future::ready(both.map(|(bytes, base)| bytes.slice(base.len().min(bytes.len())..))).boxed()
+    }
+
+    fn patched(&self, base: ArtifactDigest, patch: Bytes) -> BoxFuture<'static, io::Result<Vec<u8>>> {
+        let base = self.get(base).ok_or_else(|| io::ErrorKind::NotFound.into());
+        future::ready(base.map(|base| [base, patch].concat())).boxed()
     }
 
     fn verify(&self, digest: ArtifactDigest) -> BoxFuture<'static, bool> {

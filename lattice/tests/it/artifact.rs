@@ -8,7 +8,9 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
 use proptest::prelude::*;
-use weft_lattice::artifact::{ArtifactDigest, Artifacts, CHUNK_LEN_MAX, FetchError, SourceError, WINDOW};
+use weft_lattice::artifact::{
+    ArtifactDigest, Artifacts, CHUNK_LEN_MAX, FetchError, SourceError, Store as _, WINDOW,
+};
 use weft_lattice::subject::{Address, Subject, Subjects};
 use weft_lattice::testing::artifacts::{LEN_MAX, MemoryStore, digest_of};
 use weft_lattice::transport::memory::{Hub, MemoryTransport};
@@ -63,6 +65,45 @@ fn faults(error: FetchError) -> Vec<SourceError> {
         FetchError::Sources { sources, .. } => sources.iter().map(|(_, error)| error.clone()).collect(),
         error => panic!("{error}"),
     }
+}
+
+#[tokio::test]
+async fn host_with_the_base_gets_a_patch_and_any_other_host_the_whole_artifact() {
+    let hub = Hub::new();
+    let [source, with_base, with_damaged_base, without_base] = hosts(&hub).await;
+    let base = source.store.put(bytes(1 << 20));
+    let new = bytes((1 << 20) + 2 * CHUNK_LEN_MAX + 1);
+    let digest = source.store.put(new.clone());
+    source.store.note_base(digest, base);
+    with_base.store.put(bytes(1 << 20));
+    with_damaged_base.store.put_as(base, vec![0; 1 << 20]);
+
+    let patch_len = 2 * CHUNK_LEN_MAX + 1;
+    for (host, expected) in [
+        (with_base, patch_len),
+        (with_damaged_base, patch_len + new.len()),
+        (without_base, new.len()),
+    ] {
+        source.artifacts.replicate(digest, &host.address).await.unwrap();
+
+        assert!(host.store.get(digest) == Some(new.clone()));
+        assert_eq!(host.artifacts.stats().fetched_bytes, expected as u64);
+        assert_eq!(host.artifacts.stats().refused_copies, 0);
+    }
+}
+
+#[tokio::test]
+async fn source_without_the_base_sends_the_whole_artifact() {
+    let hub = Hub::new();
+    let [source, host] = hosts(&hub).await;
+    let digest = source.store.put(bytes(2_000));
+    host.store.note_base(digest, host.store.put(bytes(1_000)));
+
+    host.artifacts
+        .fetch(digest, &addresses(&[&source]))
+        .await
+        .unwrap();
+    assert_eq!(host.store.get(digest), Some(bytes(2_000)));
 }
 
 #[tokio::test]

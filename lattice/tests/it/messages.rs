@@ -115,7 +115,7 @@ fn batch() -> Batch {
     }
 }
 
-fn artifact_requests() -> [(&'static str, ArtifactRequest); 3] {
+fn artifact_requests() -> [(&'static str, ArtifactRequest); 4] {
     let digest = ArtifactDigest([0xab; 32]);
     let read = ArtifactOperation::Read {
         offset: 262_144,
@@ -123,7 +123,21 @@ fn artifact_requests() -> [(&'static str, ArtifactRequest); 3] {
     };
     [
         ("artifact read", read),
-        ("artifact fetch", ArtifactOperation::Fetch(address(0xc0ffee))),
+        (
+            "artifact patch",
+            ArtifactOperation::ReadPatch {
+                base: ArtifactDigest([0xcd; 32]),
+                offset: 0,
+                len: 262_144,
+            },
+        ),
+        (
+            "artifact fetch",
+            ArtifactOperation::Fetch {
+                from: address(0xc0ffee),
+                base: None,
+            },
+        ),
         ("artifact damaged", ArtifactOperation::Damaged),
     ]
     .map(|(name, operation)| (name, ArtifactRequest { digest, operation }))

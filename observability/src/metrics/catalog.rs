@@ -278,6 +278,8 @@ catalog! {
              `failed`, `postponed` (the host lacked resources). A steady rate of `saved` means that the images exceed their budget.";
         COMPONENT_IMAGES_SIZE: Gauge, Unit::Bytes, "weft.component.images.size", [],
             "Size of the images that contain the state of actors after their start-up.";
+        COMPONENT_TEMPLATES: Gauge, count("{template}"), "weft.component.templates", [],
+            "Loaded templates. Each is the machine code that all components with the same code share, such as an interpreter.";
         COMPONENT_EVICTIONS: Counter, count("{eviction}"), "weft.component.evictions", [WEFT_REASON],
             "Components whose machine code was unloaded: `idle` (not called for long), `bound` (too many were \
              loaded), `memory` (released after a peak). A steady rate of `bound` means that the limit on loaded \

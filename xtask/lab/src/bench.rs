@@ -64,7 +64,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `saves`, `types`, `workloads` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `density`, `saves`, `types`, `workloads` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -120,8 +120,10 @@ enum Part {
     Process,
     /// The shop's memory, idle and after load
     Shop,
-    /// Ten thousand deployed actors, and instances in flight
+    /// Ten thousand deployed actors, and instances in flight. With `--before`, also the cost of an app in each language
     Density,
+    /// A thousand TypeScript apps on one host, against a hundred processes of Node.js. It runs only if it is named
+    Thousand,
     /// An actor's latency while another actor attacks the host
     Hostile,
     /// An actor's latency while 200 components are compiled
@@ -148,7 +150,12 @@ impl Part {
     /// The servers that this part starts.
     fn servers(self) -> &'static [Tool] {
         match self {
-            Self::Lattice | Self::Commits | Self::Regions | Self::Growth | Self::Placement => &[Tool::Nats],
+            Self::Lattice
+            | Self::Commits
+            | Self::Regions
+            | Self::Growth
+            | Self::Placement
+            | Self::Density => &[Tool::Nats],
             Self::Servers | Self::Copy => &[Tool::Postgres, Tool::Redis],
             Self::Jobs | Self::Web | Self::Workloads => &[Tool::Postgres],
             Self::Objects => &[Tool::S3],
@@ -241,7 +248,8 @@ struct Row {
 
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
     let is_usual = |part: &Part| {
-        *part != Part::Copy && (!matches!(part, Part::Saves | Part::Types) || args.before.is_some())
+        !matches!(part, Part::Copy | Part::Thousand)
+            && (!matches!(part, Part::Saves | Part::Types) || args.before.is_some())
     };
     let wanted = |part: &Part| args.only.is_empty() && is_usual(part) || args.only.contains(part);
     let parts: Vec<_> = Part::value_variants().iter().copied().filter(wanted).collect();
@@ -275,6 +283,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Process => process::measure(&subjects, &mut rows),
             Part::Shop => shop::measure(&subjects, &mut rows),
             Part::Density => density::measure(&subjects, &mut rows),
+            Part::Thousand => density::thousand::measure(project, &subjects, &mut rows),
             Part::Hostile => hostile::measure(&subjects, &mut rows),
             Part::Compile => compile::measure(&subjects, &mut rows),
             Part::Lattice => lattice::measure(&subjects, &mut rows),

@@ -4,6 +4,7 @@
 //! commands of xtask compile neither these runs nor the servers of tests.
 
 mod bench;
+mod cgroup;
 mod faults;
 mod hosts;
 mod long_tests;

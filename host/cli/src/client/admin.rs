@@ -715,6 +715,7 @@ fn refused(status: StatusCode, document: &[u8]) -> Failure {
         ),
         None => Failure {
             faults: problem.faults.map(|listed| faults_of(listed, problem.more)),
+            code: Some(code),
             ..Failure::text(exit_of(status), detail)
         },
     }

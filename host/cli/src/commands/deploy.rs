@@ -8,6 +8,7 @@ pub(crate) mod link;
 mod older_leader;
 pub(crate) mod plan;
 pub(crate) mod push;
+mod pushed;
 pub(crate) mod revision;
 pub(crate) mod rollout;
 pub(crate) mod secret;

@@ -4,6 +4,7 @@ mod artifacts;
 mod bare;
 mod control_plane;
 mod files;
+mod patches;
 mod pipelines;
 mod refused;
 mod registries;

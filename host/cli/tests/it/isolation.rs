@@ -14,3 +14,4 @@ mod readers;
 pub(crate) mod restore;
 mod reuse;
 mod start_up;
+mod templates;

@@ -7,7 +7,7 @@ use weft_compose::fault::Collector;
 use weft_compose::manifest::{Actor as ActorManifest, ComponentRef};
 use weft_compose::mount::key_of_files;
 use weft_compose::secret::Template;
-use weft_compose::{FaultKind, Manifest};
+use weft_compose::{ActorRecord, FaultKind, Manifest};
 use weft_engine::component::{ComponentBytes, ComponentError};
 use weft_engine::digest::Digest;
 use weft_runtime::artifact::lazy::LazyComponent;
@@ -132,6 +132,21 @@ pub(super) fn initialization_warnings(
         })
     });
     warnings.collect()
+}
+
+/// The actors of the current revisions, of the revisions that are being rolled out, and of the previous revisions.
+pub(super) fn deployed_actors(desired: &Desired) -> Vec<Arc<ActorRecord>> {
+    let current = desired.actors.values();
+    let new = desired
+        .canaries
+        .values()
+        .flat_map(|canary| canary.actors.values());
+    let previous = current
+        .clone()
+        .filter_map(|actor| desired.before_last_deploy(actor));
+
+    let others = new.map(|(actor, _)| actor.clone()).chain(previous);
+    current.cloned().chain(others.map(Arc::new)).collect()
 }
 
 /// The users of each component: the actors that run it, and the previous revisions of apps, which a rollback needs.

@@ -151,7 +151,7 @@ impl LoadedActors {
             } else {
                 Holds::ChangesAfter(applied.index.of_store())
             };
-            let Poll::Ready(loaded) = self.load_if_prepared(record, desired, holds).await else {
+            let Poll::Ready(loaded) = self.load_if_prepared(record, holds).await else {
                 // Forwarding keeps the calls in one revision. Without another host, the running revision stays in use.
                 if self.current.contains_key(name) && self.runs_elsewhere(name, self.loads.holds_at()) {
                     self.current.remove(name);
@@ -251,21 +251,11 @@ impl LoadedActors {
         let Some((record, _)) = canary.and_then(|canary| canary.actors.get(actor)) else {
             return false;
         };
-        self.runs_elsewhere(actor, None)
-            && self
-                .loads
-                .poll(record, desired, Holds::Nothing)
-                .await
-                .is_pending()
+        self.runs_elsewhere(actor, None) && self.loads.poll(record, Holds::Nothing).await.is_pending()
     }
 
-    async fn load_if_prepared(
-        &mut self,
-        record: &ActorRecord,
-        desired: &Desired,
-        holds: Holds,
-    ) -> Poll<Result<Actor, String>> {
-        ready!(self.loads.poll(record, desired, holds).await)?;
+    async fn load_if_prepared(&mut self, record: &ActorRecord, holds: Holds) -> Poll<Result<Actor, String>> {
+        ready!(self.loads.poll(record, holds).await)?;
         Poll::Ready(self.load(record).await)
     }
 

@@ -27,6 +27,13 @@ impl Abi {
 
 /// The names of WASI's interfaces that the outermost component imports.
 pub(super) fn wasi_imports(component: &[u8]) -> Vec<&str> {
+    let mut names = imports(component);
+    names.retain(|name| name.starts_with("wasi:"));
+    names
+}
+
+/// The names of all imports of the outermost component.
+pub(super) fn imports(component: &[u8]) -> Vec<&str> {
     let (mut names, mut depth) = (Vec::new(), 0_usize);
     for payload in Parser::new(0).parse_all(component).map_while(Result::ok) {
         match payload {
@@ -43,7 +50,6 @@ pub(super) fn wasi_imports(component: &[u8]) -> Vec<&str> {
             _ => {}
         }
     }
-    names.retain(|name| name.starts_with("wasi:"));
     names
 }
 

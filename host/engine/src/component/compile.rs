@@ -27,8 +27,9 @@ use super::abi::rename_candidates;
 use super::functions::RecentFunctions;
 use super::inspect::FEATURES;
 use super::preinitialize::actor::{Inputs, preinitialize};
+use super::preinitialize::handles;
 use super::preinitialize::start::restorable;
-use super::rewrite::{NotRestorable, reserved_export};
+use super::rewrite::{NotRestorable, reserved_export, reserved_import, rewrite_template};
 use super::shared::SharedCode;
 use super::start_up::StartUpExport;
 use super::template::machine_code;
@@ -83,7 +84,7 @@ pub struct Compiler {
 pub enum Source<'a> {
     /// Someone has deployed it. With inputs, it is preinitialized first.
     Deployed(Option<&'a Inputs>),
-    /// The host has made it from a component that was compiled before, so it may have the host's own exports.
+    /// It is the code of a [split](super::split) component, which becomes a template.
     Template,
 }
 
@@ -105,7 +106,7 @@ struct Job {
     inputs: Option<Inputs>,
     /// See [`Source::Template`].
     #[serde(default)]
-    is_template: bool,
+    imports_memory: bool,
 }
 
 /// Why a component was not compiled.
@@ -123,6 +124,9 @@ pub enum CompileError {
     /// The compiler rejects the component.
     #[error("the compiler rejected the component: {0}")]
     Refused(String),
+    /// The code cannot become a template, so the component must be compiled as a whole. That compilation reports any fault.
+    #[error("the component cannot share its machine code: {0}")]
+    NoTemplate(String),
     /// The initialization of a preinitialized component failed.
     #[error("the initialization failed: {0}")]
     Initialization(String),
@@ -201,7 +205,7 @@ impl Compiler {
         let job = Job {
             reserve_len: Thresholds::get().reserve_len,
             inputs: source.inputs().cloned(),
-            is_template: matches!(source, Source::Template),
+            imports_memory: matches!(source, Source::Template),
         };
         let job =
             serde_json::to_string(&job).map_err(|error| CompileError::Failed(error.to_string()))? + "\n";
@@ -231,8 +235,16 @@ impl Compiler {
             CompileError::Refused(reason) if source.inputs().is_some() => {
                 CompileError::Initialization(reason)
             }
+            CompileError::Refused(reason) if matches!(source, Source::Template) => {
+                CompileError::NoTemplate(reason)
+            }
             other => other,
         });
+        if let Err(CompileError::NoTemplate(reason)) = &result {
+            tracing::info!(component = %component.digest, reason, "the component cannot share its machine code: compiling it as a whole");
+            return result.map(drop);
+        }
+
         let output = match &result {
             Ok(text) | Err(CompileError::Initialization(text)) => Some(text.as_str()),
             Err(_) => None,
@@ -382,25 +394,24 @@ pub fn run_child(
     let Job {
         reserve_len,
         inputs,
-        is_template,
+        imports_memory,
     } = serde_json::from_str(&job)?;
     Thresholds {
         reserve_len,
         ..Thresholds::DEFAULT
     }
     .set();
+
     let abi = Abi::of(&component);
     rename_candidates(&mut component);
-    if let Some(name) = reserved_export(&component).filter(|_| !is_template) {
+    let export = reserved_export(&component).map(|name| ("export", name));
+    if let Some((kind, name)) = export.or_else(|| Some(("import", reserved_import(&component)?))) {
         return Ok(Err(format!(
-            "the component's export `{name}` uses a name that is reserved for the host; rename the export"
+            "the component's {kind} `{name}` uses a name that is reserved for the host; rename the {kind}"
         )));
     }
-    // A component with a start-up shares its template with its images, so it needs a cache even if the user has none.
-    let shared = SharedCode::of_user().or_else(|| {
-        StartUpExport::of(&component).name()?;
-        SharedCode::open(&output.parent()?.with_file_name("templates")).ok()
-    });
+
+    let shared = SharedCode::of_user();
     let functions = shared.as_ref().filter(|_| is_incremental);
     let functions = functions.map(|shared| Arc::new(shared.functions()));
     let cache = match &functions {
@@ -417,18 +428,14 @@ pub fn run_child(
             Err(reason) => return Ok(Err(reason)),
         }
     }
-    let compiled = machine_code(&component, shared.as_ref(), &fingerprint(&engine), |component| {
-        let rewritten = restorable(&engine, component);
-        if rewritten == Err(NotRestorable::Invalid) {
-            // The engine accepts more proposals than Weft does.
-            Validator::new_with_features(FEATURES).validate_all(component)?;
-        }
-        // Fall back to the original, because the additions may exceed a limit, and errors must describe the original.
-        rewritten
-            .ok()
-            .and_then(|rewritten| engine.precompile_component(&rewritten).ok())
-            .map_or_else(|| engine.precompile_component(component), Ok)
-    });
+
+    let compiled = if imports_memory {
+        compile_template(&engine, component)
+    } else {
+        machine_code(&component, shared.as_ref(), &fingerprint(&engine), |component| {
+            compile_whole(&engine, component)
+        })
+    };
     if let Some(functions) = functions {
         functions.trim();
     }
@@ -441,6 +448,27 @@ pub fn run_child(
     // The host maps this file and keeps it across restarts, so a crash must not leave holes in it.
     file.sync_all()?;
     Ok(Ok(printed))
+}
+
+fn compile_template(engine: &wasmtime::Engine, mut code: Vec<u8>) -> wasmtime::Result<Vec<u8>> {
+    if StartUpExport::is_in(&code) {
+        handles::any::append_export(&mut code)?;
+    }
+    engine.precompile_component(&rewrite_template(&code)?)
+}
+
+fn compile_whole(engine: &wasmtime::Engine, component: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let rewritten = restorable(engine, component);
+    if rewritten == Err(NotRestorable::Invalid) {
+        // The engine accepts more proposals than Weft does.
+        Validator::new_with_features(FEATURES).validate_all(component)?;
+    }
+
+    // Fall back to the original, because the additions may exceed a limit, and errors must describe the original.
+    rewritten
+        .ok()
+        .and_then(|rewritten| engine.precompile_component(&rewritten).ok())
+        .map_or_else(|| engine.precompile_component(component), Ok)
 }
 
 fn bound_this_process() {

@@ -154,11 +154,14 @@ impl Description {
     /// Describes a component whose file is `bytes`; `http` is whether it exports an HTTP handler of the right types.
     pub fn of(component: &Component, imports: &[ActorImport], http: bool, abi: Abi, bytes: &[u8]) -> Self {
         let (ty, (_, unused)) = (component.component_type(), unused::split(bytes));
-        let all = ty.imports(component.engine()).map(|(name, _)| Import {
-            name: original_name(name),
-            provision: provision(&original_name(name)),
-            is_unused: unused.contains(&*original_name(name)),
-        });
+        let all = ty.imports(component.engine());
+        let all = all
+            .filter(|(name, _)| *name != super::memory_module::IMPORT)
+            .map(|(name, _)| Import {
+                name: original_name(name),
+                provision: provision(&original_name(name)),
+                is_unused: unused.contains(&*original_name(name)),
+            });
         let actor_imports = imports.iter().map(|import| {
             let functions = import.functions.iter();
             Interface {

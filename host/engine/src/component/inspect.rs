@@ -166,7 +166,9 @@ pub fn unlinked(component: &Component, actors: &[ActorImport]) -> Vec<Unlinked> 
     component
         .component_type()
         .imports(engine)
-        .filter(|(_, item)| item.implements != Some(LABELLED_SECRET))
+        .filter(|(name, item)| {
+            item.implements != Some(LABELLED_SECRET) && *name != super::memory_module::IMPORT
+        })
         .map(|(name, item)| (original_name(name), item))
         .filter(|(name, item)| match &item.ty {
             ComponentItem::ComponentInstance(instance) => {

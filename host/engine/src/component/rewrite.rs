@@ -16,15 +16,20 @@
 //! from the compiled component. All additions are appended, and existing indices stay valid. [`module`] edits the core
 //! modules. Each inner component gets its own additions, which [`composed`] passes outwards. This module must not know about instances or actors.
 //!
+//! [`rewrite_template`] also makes the component import its memory. The size of the reserve then belongs to the imported module, and the
+//! export's name only shows whether there is a reserve.
+//!
 //! Increase [`REWRITE_VERSION`](crate::engine::REWRITE_VERSION) whenever the output changes, because compiled code is
 //! cached under that version.
 
 mod allowed;
 mod composed;
 mod module;
+mod template;
 
 use composed::Parts;
 use module::{Changes, Module};
+use template::Wiring;
 use wasm_encoder::{
     Alias, CanonicalFunctionSection, CanonicalOption, ComponentAliasSection, ComponentExportKind,
     ComponentExportSection, ComponentSectionId, ComponentTypeSection, ComponentValType, ExportKind,
@@ -92,6 +97,29 @@ pub(super) fn reserved_export(component: &[u8]) -> Option<&str> {
     exports(component).find(|name| name.starts_with(EXPORT_PREFIX))
 }
 
+/// Finds an import whose name the host would mistake for the import that [`rewrite_template`] adds.
+pub(super) fn reserved_import(component: &[u8]) -> Option<&str> {
+    let mut imports = super::abi::imports(component).into_iter();
+    imports.find(|name| name.starts_with(EXPORT_PREFIX))
+}
+
+/// The size of the reserve for a memory that starts with `initial` pages.
+pub(super) fn reserve_pages(initial: u64, maximum: Option<u64>) -> u64 {
+    let room = maximum.unwrap_or(u64::MAX).min(MEMORY_PAGES_MAX);
+    let wanted = match Thresholds::get().reserve_len {
+        Some(len) => len.div_ceil(PAGE_LEN),
+        None => (initial / 4).clamp(*RESERVE_PAGES.start(), *RESERVE_PAGES.end()),
+    };
+    wanted.min(room.saturating_sub(initial))
+}
+
+/// Whether the code of a compiled template hides a reserve.
+pub(super) fn has_reserve(template: &wasmtime::component::Component) -> bool {
+    template
+        .get_export_index(None, format!("{EXPORT_PREFIX}0").as_str())
+        .is_none()
+}
+
 pub(super) fn exports(component: &[u8]) -> impl Iterator<Item = &str> {
     let payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
     let sections = payloads.filter_map(|payload| match payload {
@@ -106,6 +134,19 @@ pub(super) fn exports(component: &[u8]) -> impl Iterator<Item = &str> {
 /// # Errors
 /// If a restore cannot be guaranteed to reset all state of the component's instances.
 pub fn rewrite(component: &[u8]) -> Result<Vec<u8>, NotRestorable> {
+    Ok(validate_and_rewrite(component, false)?.bytes)
+}
+
+/// Like [`rewrite`], for the code of a [split](super::split) component. The result imports its memory.
+pub(super) fn rewrite_template(code: &[u8]) -> Result<Vec<u8>, NotRestorable> {
+    let rewritten = validate_and_rewrite(code, true)?;
+    match rewritten.wiring {
+        Some(wiring) if rewritten.parts.is_empty() => template::import_memory(&rewritten.bytes, &wiring),
+        _ => Err(NotRestorable::Memories),
+    }
+}
+
+fn validate_and_rewrite(component: &[u8], is_template: bool) -> Result<Rewritten, NotRestorable> {
     // Validate before adding anything, so that no index or name in the original can refer to an addition.
     Validator::new_with_features(FEATURES).validate_all(component)?;
     let (mut validator, mut types) = (Validator::new_with_features(FEATURES), Vec::new());
@@ -114,7 +155,7 @@ pub fn rewrite(component: &[u8]) -> Result<Vec<u8>, NotRestorable> {
             types.push(ended);
         }
     }
-    Ok(rewrite_level(component, &mut types.into_iter(), 0)?.bytes)
+    rewrite_level(component, &mut types.into_iter(), 0, is_template)
 }
 
 /// A component with its additions.
@@ -124,6 +165,8 @@ struct Rewritten {
     parts: Vec<u64>,
     /// The number of its core instances, including the instances of inner components.
     core_instances: usize,
+    /// The instances that need the memory module, if the component is a template.
+    wiring: Option<Wiring>,
 }
 
 /// Rewrites the outer component, whose `depth` is 0, or an inner component. `ended` yields the types of each module and
@@ -132,6 +175,7 @@ fn rewrite_level(
     component: &[u8],
     ended: &mut dyn Iterator<Item = Types>,
     depth: usize,
+    is_template: bool,
 ) -> Result<Rewritten, NotRestorable> {
     if depth > DEPTH_MAX {
         return Err(NotRestorable::Composed);
@@ -141,7 +185,7 @@ fn rewrite_level(
         if id == ComponentSectionId::CoreModule as u8 {
             ended.next();
         } else if id == ComponentSectionId::Component as u8 {
-            inner.push(rewrite_level(data, ended, depth + 1)?);
+            inner.push(rewrite_level(data, ended, depth + 1, false)?);
         }
     }
     let types = ended.next().ok_or(NotRestorable::Invalid)?;
@@ -170,6 +214,7 @@ fn rewrite_level(
                 initial_pages: owner.map_or(0, |owner| outline.modules[owner.module].memories[0].initial),
                 added_pages: owner.filter(|owner| owner.module == index).map(|_| reserve),
                 reserve: grower.filter(|grower| grower.module == index).map(|_| reserve),
+                is_template,
             })?
         } else if id == ComponentSectionId::Component as u8 {
             &inner.next().ok_or(NotRestorable::Invalid)?.bytes
@@ -185,7 +230,9 @@ fn rewrite_level(
     let has_reset = depth == 0 || owner.is_some();
     let core_instances =
         parts.core_instances + outline.instances.len() + usize::from(has_reset && resets.len() != 1);
-    if core_instances + parts.len() * ADAPTERS_PER_PART > CORE_INSTANCES_MAX as usize {
+    // The instance that takes the handles of a start-up belongs to the host.
+    let core_instances_max = CORE_INSTANCES_MAX as usize + usize::from(is_template);
+    if core_instances + parts.len() * ADAPTERS_PER_PART > core_instances_max {
         return Err(NotRestorable::CoreInstances);
     }
     let function = parts.export(&mut output, types.component_function_count());
@@ -207,6 +254,9 @@ fn rewrite_level(
         bytes: output.finish(),
         parts: parts.exported,
         core_instances,
+        wiring: owner
+            .filter(|_| is_template)
+            .map(|owner| outline.wiring(owner, grower)),
     })
 }
 
@@ -278,18 +328,29 @@ impl<'a> Outline<'a> {
         found.next().copied().filter(|_| found.next().is_none())
     }
 
+    /// Finds the instances of a template that need its memory module. The variables are numbered in the order of their modules.
+    fn wiring(&self, owner: CoreInstance, grower: Option<CoreInstance>) -> Wiring {
+        let count = |modules: &[Module<'_>]| modules.iter().map(|module| module.variables.len()).sum();
+        let initialized = self.instances.iter().filter_map(|instance| {
+            let numbers = count(&self.modules[..instance.module])..count(&self.modules[..=instance.module]);
+            (!numbers.is_empty() || grower == Some(*instance)).then_some((instance.index, numbers))
+        });
+
+        Wiring {
+            owner: owner.index,
+            memory: self.modules[owner.module].memory_with(0),
+            variables: count(&self.modules),
+            initialized: initialized.collect(),
+        }
+    }
+
     /// Returns the instance that defines the memory, and the number of pages for its reserve.
     fn memory(&self) -> Result<(CoreInstance, u64), NotRestorable> {
         let owner = self.only(|module| !module.memories.is_empty());
         let owner = owner.ok_or(NotRestorable::Memories)?;
         match self.modules[owner.module].memories[..] {
             [memory] if !memory.memory64 && !memory.shared && memory.page_size_log2.is_none() => {
-                let room = memory.maximum.unwrap_or(u64::MAX).min(MEMORY_PAGES_MAX);
-                let wanted = match Thresholds::get().reserve_len {
-                    Some(len) => len.div_ceil(PAGE_LEN),
-                    None => (memory.initial / 4).clamp(*RESERVE_PAGES.start(), *RESERVE_PAGES.end()),
-                };
-                Ok((owner, wanted.min(room.saturating_sub(memory.initial))))
+                Ok((owner, reserve_pages(memory.initial, memory.maximum)))
             }
             _ => Err(NotRestorable::Memories),
         }

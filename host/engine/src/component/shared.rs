@@ -24,6 +24,18 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The age at which the locks and partial files of killed hosts are removed. No compilation takes this long.
 const ABANDONED_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Returns `$WEFT_CACHE_DIR`, else `$XDG_CACHE_HOME/weft`, else `~/.cache/weft`.
+pub fn user_cache_folder() -> Option<PathBuf> {
+    let variable = |name| {
+        std::env::var_os(name)
+            .filter(|value| !value.is_empty())
+            .map(PathBuf::from)
+    };
+    let caches = || variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
+
+    variable("WEFT_CACHE_DIR").or_else(|| Some(caches()?.join("weft")))
+}
+
 /// The machine code that one user's hosts share.
 pub struct SharedCode {
     folder: PathBuf,
@@ -38,21 +50,10 @@ pub struct Entry<'s> {
 }
 
 impl SharedCode {
-    /// Opens the user's cache in `$WEFT_CACHE_DIR`, else `$XDG_CACHE_HOME/weft`, else `~/.cache/weft`. Returns `None`
-    /// if the folder is missing or cannot be trusted. Each data folder then uses only its own cache.
+    /// Opens the machine code in the [user's cache](user_cache_folder). Returns `None` if the folder is missing or cannot be trusted.
+    /// Each data folder then uses only its own cache.
     pub fn of_user() -> Option<Self> {
-        let variable = |name| {
-            std::env::var_os(name)
-                .filter(|value| !value.is_empty())
-                .map(PathBuf::from)
-        };
-        let folder = match variable("WEFT_CACHE_DIR") {
-            Some(folder) => folder,
-            None => variable("XDG_CACHE_HOME")
-                .or_else(|| Some(variable("HOME")?.join(".cache")))?
-                .join("weft"),
-        };
-        let folder = folder.join("aot");
+        let folder = user_cache_folder()?.join("aot");
         match Self::open(&folder) {
             Ok(shared) => Some(shared),
             Err(error) => {

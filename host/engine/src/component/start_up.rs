@@ -1,30 +1,27 @@
-//! Joins the machine code of a component with the memory that its start-up has left.
+//! Keeps the memory that the start-up of a component has left.
 //!
-//! That memory contains secrets, so it reaches neither a compiler nor a disk. The host compiles the component's
-//! [template](super::template) like any other component, and replaces the placeholder in a copy of the machine code. This module
-//! must not know how a start-up runs.
+//! That memory contains secrets, so it reaches neither a compiler nor a disk. An [`Image`] holds only the pages that differ from the
+//! component's [memory module](super::memory_module). A load applies them to a copy of that module, in a sealed file without a name.
+//! This module must not know how a start-up runs.
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::io;
 
 use serde::{Deserialize, Serialize};
-use wasmtime::component::Component;
+use wasmtime::Module;
+use weft_os::files::write_with_holes;
 use weft_os::platform;
 
-use super::aot::{AotCache, AotError};
-use super::compile::Source;
+use super::aot::{AotCache, Code, Parts};
+use super::memory_module::Frame;
 use super::preinitialize::handles::{self, Handle};
 use super::rewrite::{PAGE_LEN, exports};
-use super::template::{Placeholder, Template};
-use super::{ComponentBytes, unused};
+use super::unused;
 use crate::digest::Digest;
 use crate::engine::Engine;
 
-/// A memory that has grown is rounded up, so that other settings mostly need no other template. Small components compile
-/// quickly, and get small steps.
-const SMALL_STEP_LEN: usize = 1 << 20;
-const LARGE_STEP_LEN: usize = 4 << 20;
-const SMALL_MEMORY_LEN_MAX: usize = 8 << 20;
+/// The unit in which changes are kept, in bytes.
+const CHANGE_LEN: usize = 4 << 10;
 
 /// The export that runs the start-up of a component. Its type is `func()`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +50,11 @@ impl StartUpExport {
             .unwrap_or_default()
     }
 
+    /// Whether the component has such an export, even if it is unused.
+    pub(super) fn is_in(component: &[u8]) -> bool {
+        exports(component).any(|name| [Self::Start.name(), Self::Resume.name()].contains(&Some(name)))
+    }
+
     /// The name of the export.
     pub fn name(self) -> Option<&'static str> {
         match self {
@@ -71,121 +73,153 @@ pub struct State {
     pub handles: Vec<Handle>,
 }
 
-/// A component with a placeholder for its whole memory. It contains nothing that a start-up has computed.
-pub struct ImageTemplate {
-    /// The component. Its digest only names its machine code.
-    pub component: ComponentBytes,
-    placeholder: Placeholder,
+/// Why the state after a start-up was not saved.
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    /// The component runs without a template.
+    #[error("its component has a start function, or data in several modules or more than 512 MiB apart")]
+    NotSplit,
+    /// The template has no export for the handles.
+    #[error("it leaves handles open that the host cannot open again")]
+    Handles,
+    /// The host lacks the machine code or other resources.
+    #[error("failed to read the machine code of the component")]
+    Host(#[source] wasmtime::Error),
 }
 
-impl ImageTemplate {
-    /// Creates the template of `original` that has room for `state`. `memory_len_max` is the actor's limit.
-    ///
-    /// # Errors
-    /// Returns why the state of this component cannot be saved.
-    pub fn new(original: &ComponentBytes, state: &State, memory_len_max: u64) -> Result<Self, String> {
-        let (component, _) = unused::split(&original.bytes);
-        let component = handles::with_export(component.to_vec(), &state.handles)
-            .map_err(|_| "it leaves handles open that the host cannot open again")?;
-
-        let len = state.memory.len();
-        let step = if len <= SMALL_MEMORY_LEN_MAX {
-            SMALL_STEP_LEN
-        } else {
-            LARGE_STEP_LEN
-        };
-        let limit = usize::try_from(memory_len_max / PAGE_LEN * PAGE_LEN).unwrap_or(usize::MAX);
-        let rounded = len.next_multiple_of(step).min(limit).max(len);
-        let template = Template::of_whole_memory(
-            &component,
-            |initial| if len > initial { rounded } else { initial },
-        )
-        .ok_or("its component has a start function, or data in several modules")?;
-
-        let placeholder = template.placeholder;
-        Ok(Self {
-            component: ComponentBytes {
-                path: PathBuf::from(format!("the template of {}", original.digest)),
-                bytes: template.component(),
-                digest: Digest::of(format!("template {}", placeholder.key).as_bytes()),
-            },
-            placeholder,
-        })
-    }
-
-    /// Compiles the template, unless `cache` already contains its machine code.
-    ///
-    /// # Errors
-    /// If the compilation fails.
-    pub async fn compile(&self, cache: &AotCache, engine: &Engine) -> Result<(), AotError> {
-        let compiled = cache.get_from(engine, &self.component, Source::Template).await;
-        compiled.map(drop)
-    }
-}
-
-/// Machine code whose initial memory is the state after a start-up. It exists only in the host's memory.
+/// The state of a component after its start-up. It exists only in the host's memory.
 pub struct Image {
-    code: Code,
-    /// The most memory that it occupies, in bytes.
-    pub len: u64,
-}
-
-enum Code {
-    File(File),
-    /// For systems that cannot map code from a file in memory.
-    Bytes(Vec<u8>),
+    /// The name of the module whose memory was changed.
+    component: Digest,
+    frame: Frame,
+    /// The address of each change, in ascending order.
+    addresses: Box<[usize]>,
+    changes: Box<[u8]>,
+    handles: Vec<Handle>,
 }
 
 impl Image {
-    /// Fills the machine code of `template`, which must be in `cache`, with `memory`. This blocks for tens of milliseconds.
+    /// Saves `state`, which an instance of `component` has left. This blocks for some milliseconds.
     ///
     /// # Errors
-    /// If the machine code cannot be read, or has no placeholder.
+    /// [`ImageError`].
     pub fn new(
         cache: &AotCache,
         engine: &Engine,
-        template: &ImageTemplate,
-        memory: &[u8],
-    ) -> Result<Self, AotError> {
-        let mut code = cache.read(engine, template.component.digest)?;
-        template
-            .placeholder
-            .fill(&mut code, &[(0, memory)])
-            .ok_or_else(|| {
-                AotError::Load(wasmtime::format_err!(
-                    "the machine code has no room for the memory"
-                ))
-            })?;
+        component: Digest,
+        state: State,
+    ) -> Result<Self, ImageError> {
+        let parts = cache.parts(engine, component).map_err(ImageError::Host)?;
+        let parts = parts.ok_or(ImageError::NotSplit)?;
+        handles::any::kept(&parts.template, &state.handles).ok_or(ImageError::Handles)?;
 
-        let len = code.len() as u64;
-        let mapped = platform::sealed_memory_file(&code).map(|file| Self {
-            code: Code::File(file),
-            len,
-        });
-        Ok(mapped
-            .ok()
-            .filter(|image| image.load(engine).is_ok())
-            .unwrap_or(Self {
-                code: Code::Bytes(code),
-                len,
-            }))
+        let frame = Frame::of_whole_memory(
+            engine.report().profile,
+            &parts.file,
+            &parts.index,
+            state.memory.len(),
+        );
+        let addresses =
+            changed_addresses(&parts, &state.memory).map_err(|error| ImageError::Host(error.into()))?;
+        let changes = Vec::from_iter(
+            addresses
+                .iter()
+                .map(|address| &state.memory[*address..][..CHANGE_LEN]),
+        );
+
+        Ok(Self {
+            component,
+            frame: frame.map_err(ImageError::Host)?,
+            changes: changes.concat().into(),
+            addresses: addresses.into(),
+            handles: state.handles,
+        })
     }
 
-    /// Loads the component.
+    /// The bytes that it occupies while it is not loaded.
+    pub fn unloaded_len(&self) -> u64 {
+        let around: usize = self.frame.around.iter().map(|bytes| bytes.len()).sum();
+        (self.changes.len() + size_of_val(&*self.addresses) + around) as u64
+    }
+
+    /// The most bytes that it occupies while it is loaded.
+    pub fn loaded_len(&self) -> u64 {
+        self.unloaded_len() + self.frame.len() as u64
+    }
+
+    /// Loads the component in this state. This blocks for about a millisecond per megabyte of memory.
     ///
     /// # Errors
-    /// If the machine code cannot be mapped.
-    pub fn load(&self, engine: &Engine) -> wasmtime::Result<Component> {
-        // SAFETY: both functions require the output of wasmtime's compiler, and `deserialize_file` requires a file that does not
-        // change. `AotCache::read` has verified the bytes with the host's key. `Placeholder::fill` has changed only the initial
-        // memory, which wasmtime never interprets. The file is sealed against writes.
+    /// If the cache lacks the machine code of the component, or the system lacks memory.
+    pub fn load(&self, cache: &AotCache, engine: &Engine) -> wasmtime::Result<Code> {
+        let parts = cache.parts(engine, self.component)?;
+        let parts = parts.ok_or_else(|| wasmtime::format_err!("the component has no template"))?;
+        let module = self.module(&parts)?;
+
+        let handles = handles::any::kept(&parts.template, &self.handles).filter(|_| !self.handles.is_empty());
+        let mut code = Code::of_template(parts.template, module, &self.frame.index);
+        code.kept_handles = handles;
+        Ok(code)
+    }
+
+    fn module(&self, parts: &Parts) -> wasmtime::Result<Module> {
+        let engine = parts.template.engine();
+        let fill = |file: &File| {
+            file.set_len(self.frame.len() as u64)?;
+            self.write(parts, |bytes, at| write_with_holes(file, bytes, at as u64))
+        };
+
+        // SAFETY: both functions require the output of wasmtime's compiler, and `deserialize_file` requires a file that does not change.
+        // This process has compiled the frame, or has read it from a file that it had verified with the host's key. Everything else is the
+        // initial memory, which wasmtime never interprets. The file is sealed against writes.
         unsafe {
-            match &self.code {
-                Code::File(file) => {
-                    Component::deserialize_file(&engine.wasmtime(), platform::path_of_open_file(file))
-                }
-                Code::Bytes(code) => Component::deserialize(&engine.wasmtime(), code),
+            if let Ok(file) = platform::sealed_memory_file(fill)
+                && let Ok(module) = Module::deserialize_file(engine, platform::path_of_open_file(&file))
+            {
+                return Ok(module);
             }
+
+            // Some systems cannot map code from a file in memory.
+            let mut code = vec![0; self.frame.len()];
+            self.write(parts, |bytes, at| {
+                code[at..][..bytes.len()].copy_from_slice(bytes);
+                Ok(())
+            })?;
+            Module::deserialize(engine, code)
         }
     }
+
+    /// Passes all parts of the machine code to `write`, with their positions.
+    fn write(&self, parts: &Parts, mut write: impl FnMut(&[u8], usize) -> io::Result<()>) -> io::Result<()> {
+        self.frame.write(&mut write)?;
+
+        let mut changes = std::iter::zip(&self.addresses, self.changes.chunks(CHANGE_LEN)).peekable();
+        let mut page = vec![0; PAGE_LEN as usize];
+        for start in self.frame.index.range.clone().step_by(page.len()) {
+            parts.index.read_memory(&parts.file, start, &mut page)?;
+            while let Some((address, change)) = changes.next_if(|(address, _)| **address < start + page.len())
+            {
+                page[address - start..][..CHANGE_LEN].copy_from_slice(change);
+            }
+            write(&page, self.frame.index.offset + start)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the addresses at which `memory` differs from the initial memory.
+fn changed_addresses(parts: &Parts, memory: &[u8]) -> io::Result<Vec<usize>> {
+    let mut addresses = Vec::new();
+    let mut initial = vec![0; PAGE_LEN as usize];
+    for (start, page) in (0..).step_by(initial.len()).zip(memory.chunks(initial.len())) {
+        parts.index.read_memory(&parts.file, start, &mut initial)?;
+
+        let pairs = std::iter::zip(page.chunks(CHANGE_LEN), initial.chunks(CHANGE_LEN));
+        let changed = (start..)
+            .step_by(CHANGE_LEN)
+            .zip(pairs)
+            .filter(|(_, (now, before))| now != before);
+        addresses.extend(changed.map(|(address, _)| address));
+    }
+    Ok(addresses)
 }

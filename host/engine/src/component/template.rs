@@ -1,8 +1,8 @@
-//! Caches machine code by a component's code, so that a component with only new data needs no compilation.
+//! Caches the machine code of a whole component by its code, so that a component with only new data needs no compilation.
 //!
-//! A JavaScript or Python actor is an interpreter whose initial memory contains the app. Two builds differ only in their data
-//! segments. The *template* of such a component has a placeholder in place of its data. The template is compiled once, and the
-//! placeholder in its machine code is then overwritten with the real data.
+//! Builds use this, and so do hosts for a component that they do not [split](super::split). The *template* of such a component has a
+//! placeholder in place of its data. The template is compiled once, and the placeholder in its machine code is then overwritten with the
+//! real data.
 //!
 //! This relies only on wasmtime storing the initial memory verbatim. If the placeholder does not occur exactly once in the machine
 //! code, the component is compiled as it is. The cache never contains the data of a component.
@@ -20,11 +20,11 @@ use super::shared::SharedCode;
 use crate::digest::Digest;
 
 /// A component with less data compiles quickly, or its data changes together with its code.
-const DATA_LEN_MIN: usize = 1 << 20;
+pub(super) const DATA_LEN_MIN: usize = 1 << 20;
 /// The placeholder covers whole multiples of this length, so that it stays the same when the data grows a little.
 const STEP_LEN: usize = 4 << 20;
 /// The longest placeholder. Data that is spread over more memory is probably sparse.
-const IMAGE_LEN_MAX: usize = 128 << 20;
+pub(super) const IMAGE_LEN_MAX: usize = 128 << 20;
 const CORE_MODULE_SECTION: u8 = 1;
 
 /// Returns the machine code of `component`. `compile` is called for the component or for its template, unless `cache` has the
@@ -54,32 +54,32 @@ pub(super) fn machine_code(
 }
 
 /// A component, split at the data of its core module with the most data.
-pub(super) struct Template<'a> {
+struct Template<'a> {
     /// The bytes of the component before and after the section that contains the module.
     around: [&'a [u8]; 2],
     module: Module<'a>,
-    pub(super) placeholder: Placeholder,
+    placeholder: Placeholder,
 }
 
 /// The bytes that stand for the data of a component.
 #[derive(Clone, Copy)]
-pub(super) struct Placeholder {
+struct Placeholder {
     /// The first address that it covers.
     start: usize,
     len: usize,
     /// The digest of everything except the data. The placeholder begins and ends with it, so the component cannot contain a
     /// copy of the placeholder.
-    pub(super) key: Digest,
+    key: Digest,
 }
 
 /// A core module that defines one memory, and whose data is all in active segments within that memory.
 #[derive(Default)]
-struct Module<'a> {
+pub(super) struct Module<'a> {
     sections: Vec<Section<'a>>,
     /// The address and the bytes of each segment, in the order in which they are applied.
-    segments: Vec<(usize, &'a [u8])>,
-    memory_len: usize,
-    memory_pages_max: Option<u64>,
+    pub(super) segments: Vec<(usize, &'a [u8])>,
+    pub(super) memory_len: usize,
+    pub(super) memory_pages_max: Option<u64>,
 }
 
 enum Section<'a> {
@@ -106,27 +106,6 @@ impl<'a> Template<'a> {
         Some(Self::new(component, section, module, image))
     }
 
-    /// Returns the template whose placeholder covers the whole memory. `memory_len` turns the initial size of that memory into
-    /// its size in the template.
-    pub(super) fn of_whole_memory(
-        component: &'a [u8],
-        memory_len: impl FnOnce(usize) -> usize,
-    ) -> Option<Self> {
-        let (section, mut module) = module_with_data(component)?;
-        // The data of another module would overwrite a part of the memory.
-        let modules = modules_of(component)?;
-        if modules
-            .iter()
-            .any(|(other, bytes)| *other != section && has_data(bytes))
-        {
-            return None;
-        }
-
-        module.memory_len = memory_len(module.memory_len);
-        let image = 0..module.memory_len;
-        (!image.is_empty()).then(|| Self::new(component, section, module, image))
-    }
-
     fn new(component: &'a [u8], section: Range<usize>, module: Module<'a>, image: Range<usize>) -> Self {
         let around = [&component[..section.start], &component[section.end..]];
         let mut hash = blake3::Hasher::new();
@@ -146,7 +125,7 @@ impl<'a> Template<'a> {
         }
     }
 
-    pub(super) fn component(&self) -> Vec<u8> {
+    fn component(&self) -> Vec<u8> {
         let (Placeholder { start, len, .. }, marker) = (self.placeholder, self.placeholder.marker());
         let placeholder = [&marker[..], &vec![0; len - 2 * marker.len()], &marker].concat();
         let mut component = self.around[0].to_vec();
@@ -164,7 +143,7 @@ impl Placeholder {
     }
 
     /// Overwrites the placeholder in the template's machine code with `segments`, each of which has an address and bytes.
-    pub(super) fn fill(&self, code: &mut [u8], segments: &[(usize, &[u8])]) -> Option<()> {
+    fn fill(&self, code: &mut [u8], segments: &[(usize, &[u8])]) -> Option<()> {
         let marker = self.marker();
         let found: Vec<_> = memchr::memmem::find_iter(code, &marker).take(3).collect();
         let &[first, last] = &found[..] else { return None };
@@ -195,7 +174,8 @@ fn module_with_data(component: &[u8]) -> Option<(Range<usize>, Module<'_>)> {
     modules.max_by_key(|(_, module)| module.data_len())
 }
 
-fn has_data(module: &[u8]) -> bool {
+/// Whether a module has a data segment that is not empty.
+pub(super) fn has_data(module: &[u8]) -> bool {
     Parser::new(0).parse_all(module).any(|payload| match payload {
         Ok(Payload::DataSection(segments)) => segments
             .into_iter()
@@ -226,7 +206,7 @@ fn modules_of(component: &[u8]) -> Option<Vec<(Range<usize>, &[u8])>> {
 }
 
 impl<'a> Module<'a> {
-    fn read(bytes: &'a [u8]) -> Option<Self> {
+    pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
         let (mut module, mut memories) = (Self::default(), 0);
         // The parser rejects a data count that differs from the number of segments.
         for payload in Parser::new(0).parse_all(bytes) {
@@ -275,7 +255,7 @@ impl<'a> Module<'a> {
         (memories == 1).then_some(module)
     }
 
-    fn data_len(&self) -> usize {
+    pub(super) fn data_len(&self) -> usize {
         self.segments.iter().map(|(_, bytes)| bytes.len()).sum()
     }
 

@@ -1,6 +1,6 @@
 //! Reads the list of the imports that a component says it never calls.
 //!
-//! An interpreter that imports everything has the same code for every app, and so it is [compiled once](super::template). Its last
+//! An interpreter that imports everything has the same code for every app, and so it is [compiled once](super::split). Its last
 //! section lists the imports that the app leaves unused, one in each line. They need no link. The list is not trusted: only a link
 //! grants access, and a call without one fails. The list can also name the export of a [start-up](super::start_up) that has nothing to do.
 

@@ -11,8 +11,8 @@ use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
 use weft_compose::release::Feature;
-use weft_control_plane::same_store::is_same_store;
 use weft_control_plane::condition::ConditionKind;
+use weft_control_plane::same_store::is_same_store;
 use weft_lattice::control::Index;
 use weft_providers::{Backend, Gate, blob_store, key_value};
 
@@ -128,7 +128,8 @@ impl Mover {
     fn local_obstacle(&self, name: &ProviderName) -> Option<String> {
         let progress = self.progress.borrow();
         let mut conditions = progress.conditions.iter();
-        let found = conditions.find(|found| found.kind == ConditionKind::Move && found.object == name.as_str())?;
+        let found =
+            conditions.find(|found| found.kind == ConditionKind::Move && found.object == name.as_str())?;
         Some(format!("the new backend could not be opened: {}", found.reason))
     }
 

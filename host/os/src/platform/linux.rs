@@ -67,27 +67,18 @@ pub fn path_of_open_file(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// Returns a file that has no name, exists only in memory, and cannot change. Its pages of zeros take no memory.
+/// Returns a file that has no name, exists only in memory, and cannot change after `fill` has written it. Its holes take no memory.
 ///
 /// # Errors
 /// If the kernel has no memory or no descriptor for it.
-pub fn sealed_memory_file(bytes: &[u8]) -> io::Result<File> {
-    use std::os::unix::fs::FileExt as _;
-
+pub fn sealed_memory_file(fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
     use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
-    const ZEROS: [u8; 4096] = [0; 4096];
     let file = File::from(memfd_create(
         "weft-image",
         MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING,
     )?);
-    file.set_len(bytes.len() as u64)?;
-
-    for (number, page) in bytes.chunks(ZEROS.len()).enumerate() {
-        if page != ZEROS {
-            file.write_all_at(page, (number * ZEROS.len()) as u64)?;
-        }
-    }
+    fill(&file)?;
 
     fcntl_add_seals(
         &file,

@@ -50,7 +50,7 @@ pub fn path_of_open_file(file: &File) -> PathBuf {
     format!("/dev/fd/{}", file.as_raw_fd()).into()
 }
 
-pub fn sealed_memory_file(_bytes: &[u8]) -> io::Result<File> {
+pub fn sealed_memory_file(_fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

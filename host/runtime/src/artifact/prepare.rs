@@ -30,6 +30,10 @@ const FETCH_MAX: Duration = Duration::from_mins(2);
 /// The outcome of a preparation: the component, which stays loaded while this lives, or the reason for the failure.
 pub type Prepared = Result<Arc<LazyComponent>, String>;
 
+/// Returns the actors of the revisions that run, that are being rolled out, or that a rollback would run. Returns `None` until the
+/// records have been read.
+pub type DeployedActors = dyn Fn() -> Option<Vec<Arc<ActorRecord>>> + Send + Sync;
+
 /// A preparation that has begun. It continues if this is dropped.
 pub type Preparation = Shared<BoxFuture<'static, Prepared>>;
 
@@ -82,11 +86,6 @@ impl Components {
         self.loader.has_code(needs.code) && self.has_artifacts(needs)
     }
 
-    /// Whether an actor can be loaded at once, although its first call would have to compile it.
-    pub fn is_loadable(&self, needs: Needs) -> bool {
-        needs.code == needs.component && self.has_artifacts(needs)
-    }
-
     fn has_artifacts(&self, needs: Needs) -> bool {
         self.path(needs.component, "json").exists()
             && needs
@@ -94,10 +93,26 @@ impl Components {
                 .is_none_or(|files| self.path(files, UNPACKED).exists())
     }
 
-    /// Whether the cache has room for more machine code without evicting the code of `actors`.
-    pub fn has_room_beside<'a>(&self, actors: impl Iterator<Item = &'a ActorRecord>) -> bool {
-        let needed = actors.filter_map(|actor| Some(self.needs(actor).ok()?.code));
-        self.loader.has_room_beside(&needed.collect())
+    /// Sets the function that says whose machine code must stay on disk. Only the first call has an effect.
+    pub fn set_deployed(&self, actors: Box<DeployedActors>) {
+        let _ = self.deployed.set(actors);
+
+        let this = self.this.clone();
+        self.loader.cache().set_deployed(Box::new(move || {
+            let this = this.upgrade()?;
+            let actors = this.deployed.get()?()?;
+            let needs = actors.iter().filter_map(|actor| this.needs(actor).ok());
+            Some(needs.flat_map(|needs| [needs.component, needs.code]).collect())
+        }));
+    }
+
+    /// Returns the component of another revision of `actor` that is stored here.
+    fn stored_revision(&self, actor: &ActorRecord) -> Option<Digest> {
+        let actors = self.deployed.get()?()?;
+        let revisions = actors.iter().filter(|other| other.name == actor.name);
+        revisions
+            .filter_map(|other| other.component.parse().ok())
+            .find(|digest| self.has(*digest))
     }
 
     /// Starts to prepare `actor`, or joins the running preparation for its `needs`.
@@ -177,6 +192,12 @@ impl Components {
         needs: Needs,
         takes_turns: bool,
     ) -> Prepared {
+        if !self.has(needs.component)
+            && let Some(base) = self.stored_revision(actor)
+        {
+            self.note_base(needs.component, base);
+        }
+
         let mut fetching_since = None;
         loop {
             // A slow fetch gives up its turn after a moment, so that it does not delay other components.

@@ -3,6 +3,8 @@
 //! An image is a cache. It belongs to one component with one set of settings, so a rotated secret leads to another image, and never
 //! changes one. A deploy or the first call makes the image. While there is none, calls use the original component, which runs its
 //! start-up for each of them. [`crate::start_up`] runs the guest, and this module must not know how.
+//!
+//! An unloaded image is small, and a loaded one holds a copy of the whole memory. Both share one budget, in which loaded images give way first.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use weft_capabilities::{Backoff, error_chain};
 use weft_compose::ActorName;
 use weft_compose::units::size_text;
-use weft_engine::component::start_up::{Image, ImageTemplate, State};
+use weft_engine::component::start_up::{Image, ImageError, State};
 use weft_engine::digest::Digest;
 use weft_engine::engine::Abi;
 use weft_observability::metrics::{Eviction, StartUpOutcome};
@@ -31,7 +33,7 @@ use crate::redaction::Redaction;
 
 /// The most start-ups that calls can cause at once. Each holds an instance and two copies of its memory.
 const RUNNING_MAX: usize = 2;
-/// How long the first calls wait for an image, before they run the start-up themselves. They never wait for a compiler.
+/// How long the first calls wait for an image, before they run the start-up themselves.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The first and the longest pause after an attempt for which the host lacked resources.
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -75,7 +77,6 @@ pub(crate) trait Starter: Send + Sync {
 /// Everything that is needed to make an image again.
 pub(crate) struct Recipe {
     pub(crate) actor: ActorName,
-    pub(crate) memory_len_max: u64,
     /// The seed of the guest's hash tables, which a replay needs.
     pub(crate) hash_seed: u128,
     pub(crate) redaction: Arc<Redaction>,
@@ -130,10 +131,6 @@ impl Started {
             .filter(|refusal| !matches!(refusal, NoImage::Postponed(_)))
     }
 
-    fn image_len(&self) -> Option<u64> {
-        Some(self.image.lock().as_ref()?.len)
-    }
-
     fn set_image(&self, image: Option<Image>) {
         let mut own = self.image.lock();
         self.has_image.store(image.is_some(), Ordering::Release);
@@ -145,6 +142,21 @@ impl LazyComponent {
     /// Its start-up, if it stands for a component in the state after that start-up.
     pub fn start_up(&self) -> Option<&Started> {
         self.started.as_ref()
+    }
+
+    /// The bytes that its image occupies.
+    fn image_len(&self) -> u64 {
+        let image = self
+            .started
+            .as_ref()
+            .and_then(|started| started.image.lock().clone());
+        image.map_or(0, |image| {
+            if self.is_loaded() {
+                image.loaded_len()
+            } else {
+                image.unloaded_len()
+            }
+        })
     }
 }
 
@@ -201,20 +213,11 @@ impl Components {
         made
     }
 
-    /// Makes the image of a component with a start-up, unless it has one. This may wait for a compiler.
-    ///
-    /// # Errors
-    /// Returns why there is no image.
-    pub async fn start(self: &Arc<Self>, component: &Arc<LazyComponent>) -> Result<(), NoImage> {
-        self.attempt(component, &CancellationToken::new()).await
-    }
-
     /// The bytes that all images occupy.
     pub fn images_len(&self) -> u64 {
-        let saved = self.saved_images();
-        saved
+        self.saved_images()
             .iter()
-            .filter_map(|component| component.start_up()?.image_len())
+            .map(|component| component.image_len())
             .sum()
     }
 
@@ -239,11 +242,27 @@ impl Components {
 
         let image = started.image.lock().clone();
         if let Some(image) = image {
-            return Ok(self.loader.load_image(component.digest, &image)?);
+            if let Ok(loaded) = self.load_image(component.digest, image.clone()).await {
+                return Ok(loaded);
+            }
+            // The image needs the component's machine code, which is made again if it is missing or damaged.
+            self.load_described(component).await?;
+            return self.load_image(component.digest, image).await;
         }
+
         let mut original = self.load_described(component).await?;
         original.has_image = Some(started.has_image.clone());
         Ok(original)
+    }
+
+    async fn load_image(
+        self: &Arc<Self>,
+        digest: Digest,
+        image: Arc<Image>,
+    ) -> Result<LoadedComponent, ArtifactError> {
+        let this = self.clone();
+        let loaded = spawn_blocking(move || this.loader.load_image(digest, &image));
+        Ok(loaded.await.map_err(ArtifactError::Broken)??)
     }
 
     /// Tries to make an image for as long as the component is in use.
@@ -263,10 +282,7 @@ impl Components {
                 return;
             };
 
-            let is_postponed = matches!(
-                self.attempt(&component, &stop_waiting).await,
-                Err(NoImage::Postponed(_))
-            );
+            let is_postponed = matches!(self.start(&component).await, Err(NoImage::Postponed(_)));
             if let Some(started) = component.start_up().filter(|_| !is_postponed) {
                 started.has_task.store(false, Ordering::Release);
             }
@@ -280,12 +296,11 @@ impl Components {
         }
     }
 
-    /// Like [`Self::start`], but cancels `stop_waiting` before it compiles.
-    async fn attempt(
-        self: &Arc<Self>,
-        component: &Arc<LazyComponent>,
-        stop_waiting: &CancellationToken,
-    ) -> Result<(), NoImage> {
+    /// Makes the image of a component with a start-up, unless it has one.
+    ///
+    /// # Errors
+    /// Returns why there is no image.
+    pub async fn start(self: &Arc<Self>, component: &Arc<LazyComponent>) -> Result<(), NoImage> {
         let Some(started) = component.start_up() else {
             return Ok(());
         };
@@ -298,7 +313,7 @@ impl Components {
         let actor = started.recipe.actor.as_str();
         let step = step!("start actor", weft.actor = actor, weft.component = %component.digest);
         let made = async {
-            match self.make_image(started, stop_waiting).await {
+            match self.make_image(started).await {
                 // A start-up that each invocation repeats is not a failure.
                 Err(repeats @ NoImage::Repeats { .. }) => Ok(Err(repeats)),
                 made => made.map(Ok),
@@ -315,11 +330,7 @@ impl Components {
         Ok(())
     }
 
-    async fn make_image(
-        self: &Arc<Self>,
-        started: &Started,
-        stop_waiting: &CancellationToken,
-    ) -> Result<Image, NoImage> {
+    async fn make_image(self: &Arc<Self>, started: &Started) -> Result<Image, NoImage> {
         let (state, took) = started
             .recipe
             .starter
@@ -327,33 +338,23 @@ impl Components {
             .await?;
         let repeats = |reason| NoImage::Repeats { reason, took };
 
-        let original = self
-            .bytes_of(started.original.digest)
-            .await
-            .map_err(NoImage::postponed)?;
-        let limit = started.recipe.memory_len_max;
-        let made = spawn_blocking(move || (ImageTemplate::new(&original, &state, limit), state));
-        let (template, state) = made.await.map_err(NoImage::postponed)?;
-        let template = template.map_err(repeats)?;
-
-        if !self.loader.has_code(template.component.digest) {
-            stop_waiting.cancel();
-        }
-        self.loader
-            .compile_template(&template)
-            .await
-            .map_err(NoImage::postponed)?;
-
         let this = self.clone();
-        let image = spawn_blocking(move || this.loader.fill(&template, &state.memory));
-        let image = image
-            .await
-            .map_err(NoImage::postponed)?
-            .map_err(NoImage::postponed)?;
-        if image.len > self.residency.images_len_max {
+        let digest = started.original.digest;
+        let saved = spawn_blocking(move || this.loader.save_image(digest, state));
+        let image = match saved.await.map_err(NoImage::postponed)? {
+            Ok(image) => image,
+            Err(error @ ImageError::Host(_)) => {
+                // The next load makes the machine code again, if it has vanished from the disk.
+                started.original.evict();
+                return Err(NoImage::postponed(error));
+            }
+            Err(error) => return Err(repeats(error.to_string())),
+        };
+
+        if image.loaded_len() > self.residency.images_len_max {
             return Err(repeats(format!(
                 "its image of {} MiB exceeds the {} that this host has for images",
-                image.len >> 20,
+                image.loaded_len() >> 20,
                 size_text(self.residency.images_len_max)
             )));
         }
@@ -382,7 +383,7 @@ impl Components {
             Ok(image) => {
                 tracing::info!(
                     actor,
-                    kib = image.len >> 10,
+                    kib = image.unloaded_len() >> 10,
                     "saved the state after an actor's start-up"
                 );
                 StartUpOutcome::Saved
@@ -406,25 +407,42 @@ impl Components {
         });
     }
 
-    /// Stores an image, and drops the images that were called least recently until all fit into the budget.
     fn keep_image(&self, component: &Arc<LazyComponent>, started: &Started, image: Image) {
-        let mut others = self.saved_images();
-        others.sort_by_key(|other| other.idle_ticks());
-        // An image needs a file descriptor, like a loaded component.
-        let (mut len, mut room) = (image.len, self.residency.loaded_max.saturating_sub(1));
         started.set_image(Some(image));
-        self.images.saved.lock().push(Arc::downgrade(component));
+        {
+            // The component is still listed if its last image was dropped only a moment ago.
+            let mut saved = self.images.saved.lock();
+            saved.retain(|other| other.as_ptr() != Arc::as_ptr(component));
+            saved.push(Arc::downgrade(component));
+        }
 
-        for other in others {
-            let Some(start_up) = other.start_up() else {
-                continue;
-            };
-            len += start_up.image_len().unwrap_or_default();
-            if len > self.residency.images_len_max || room == 0 {
-                start_up.set_image(None);
-                self.evict(&other, Eviction::Bound);
+        self.make_room(component);
+    }
+
+    /// Unloads other images until all fit into the budget, and then drops images if that is not enough. The images that were called least
+    /// recently go first.
+    pub(super) fn make_room(&self, kept: &Arc<LazyComponent>) {
+        let mut others = self.saved_images();
+        let len: u64 = others.iter().map(|component| component.image_len()).sum();
+        let mut excess = len.saturating_sub(self.residency.images_len_max);
+        if excess == 0 {
+            return;
+        }
+        others.retain(|other| !Arc::ptr_eq(other, kept));
+        others.sort_by_cached_key(|other| std::cmp::Reverse(other.idle_ticks()));
+
+        for drops in [false, true] {
+            for other in &others {
+                if excess == 0 {
+                    return;
+                }
+                let before = other.image_len();
+                if let Some(started) = other.start_up().filter(|_| drops) {
+                    started.set_image(None);
+                }
+                self.evict(other, Eviction::Bound);
+                excess = excess.saturating_sub(before.saturating_sub(other.image_len()));
             }
-            room = room.saturating_sub(1);
         }
     }
 

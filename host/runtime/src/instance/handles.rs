@@ -59,5 +59,8 @@ pub(super) async fn reopen(
     }
     let function = instance.get_func(&mut *store, kept.export);
     let function = function.context("the instance lacks the function that takes its handles")?;
-    function.call_async(store, &arguments, &mut []).await
+    for arguments in kept.calls(arguments) {
+        function.call_async(&mut *store, &arguments, &mut []).await?;
+    }
+    Ok(())
 }

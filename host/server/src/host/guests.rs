@@ -197,7 +197,9 @@ fn loader(
     let compiler = Compiler::new(executable, metrics.clone()).incremental(purpose != Purpose::Service);
     let cache = AotCache::new(data.aot(), *data.host_key(), compiler, metrics.clone());
     let cache = match purpose {
-        Purpose::Development => cache.bounded(DEVELOPMENT_CODE_BYTES_MAX),
+        Purpose::Development => cache
+            .bounded(DEVELOPMENT_CODE_BYTES_MAX)
+            .sharing_templates(SharedCode::of_user()),
         Purpose::Service | Purpose::Test => cache.sharing(SharedCode::of_user()),
     };
     let linker = bindings::linker(&engine.wasmtime()).map_err(HostError::Link)?;

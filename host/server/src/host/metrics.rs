@@ -152,6 +152,7 @@ fn report_components(components: &Components, readings: &mut Readings) {
     readings.add(&ARTIFACT_KEPT, [], count);
     readings.add(&ARTIFACT_SIZE, [], bytes);
     readings.add(&COMPONENT_IMAGES_SIZE, [], components.images_len());
+    readings.add(&COMPONENT_TEMPLATES, [], components.templates_len() as u64);
     readings.add(&COMPONENT_LOADED, [], components.loaded_len() as u64);
     readings.add(&COMPONENT_PENDING, [], components.pending_len() as u64);
 }

@@ -1,7 +1,12 @@
 //! Ten thousand deployed actors on one host, and the number and memory of instances in flight.
 //!
 //! The figures are compared with the design's targets, and an instance in flight with one in bare wasmtime. The program
-//! `weft-bench` sends the requests that are held open.
+//! `weft-bench` sends the requests that are held open. With `--before`, [`languages`] adds the cost of an app in each language.
+
+mod languages;
+mod projects;
+mod served;
+pub(super) mod thousand;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -103,6 +108,11 @@ fn millis(since: Instant) -> f64 {
 }
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+    let before = subjects.before.as_deref();
+    let languages = before
+        .map(|before| languages::measure(subjects, before, rows))
+        .transpose()?;
+
     let deployed = deployed(subjects, rows)?;
     let bare_kib = in_process::bare_instance_kib(subjects, BARE_INSTANCES)?;
     let mut in_flight = serde_json::Map::new();
@@ -112,7 +122,9 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
             held(subjects, profile, wanted, bare_kib, rows)?,
         );
     }
-    Ok(json!({ "deployed": deployed, "in_flight": in_flight, "bare_kib_each": bare_kib }))
+    Ok(
+        json!({ "languages": languages, "deployed": deployed, "in_flight": in_flight, "bare_kib_each": bare_kib }),
+    )
 }
 
 fn row(what: String, weft: String, reach: &'static str, met: Option<bool>) -> Row {

@@ -3,16 +3,12 @@
 
 mod images;
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
-
 use super::host::Host;
 use super::{Finding, Subjects};
+use crate::cgroup::Cgroup;
 
 const LIMIT_MIB: u64 = 512;
 /// Clients of the greedy actor. Each invocation takes up to 256 MiB and is refused more.
@@ -31,65 +27,6 @@ routes:
   - { actor: greedy, path: /greedy, stripPrefix: true }
   - { actor: beside, path: /beside, stripPrefix: true }
 ";
-
-/// Two nested cgroups, like a pod and its container. The outer cgroup sets the limit, and the inner cgroup contains the
-/// host.
-struct Cgroup {
-    outer: PathBuf,
-    peak: &'static str,
-}
-
-impl Cgroup {
-    fn make(limit_mib: u64) -> anyhow::Result<Self> {
-        let v1 = Path::new("/sys/fs/cgroup/memory");
-        let (root, limit, peak) = if v1.exists() {
-            (v1, "memory.limit_in_bytes", "memory.max_usage_in_bytes")
-        } else {
-            (Path::new("/sys/fs/cgroup"), "memory.max", "memory.peak")
-        };
-        let this = Self {
-            outer: root.join(format!("weft-soak-{}", std::process::id())),
-            peak,
-        };
-        let made = fs::create_dir_all(this.inner())
-            .and_then(|()| fs::write(this.outer.join(limit), (limit_mib << 20).to_string()));
-        made.with_context(|| {
-            let outer = this.outer.display();
-            format!("failed to make the cgroup {outer} with a limit of memory: run this part as root")
-        })?;
-        Ok(this)
-    }
-
-    /// Runs `program` in this cgroup.
-    fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new("sh");
-        command.args(["-c", r#"echo $$ >"$0" && exec "$@""#]);
-        command.arg(self.inner().join("cgroup.procs")).arg(program);
-        command
-    }
-
-    fn inner(&self) -> PathBuf {
-        self.outer.join("host")
-    }
-
-    fn peak_mib(&self) -> anyhow::Result<u64> {
-        let text = fs::read_to_string(self.outer.join(self.peak))?;
-        Ok(text.trim().parse::<u64>()? >> 20)
-    }
-}
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        // The kernel needs a moment to notice that the host has exited.
-        for _ in 0..50 {
-            if fs::remove_dir(self.inner()).is_ok() {
-                let _ = fs::remove_dir(&self.outer);
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    }
-}
 
 pub(super) fn run(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
     let mut findings = growing_guests(subjects)?;

@@ -243,10 +243,13 @@ pub(crate) fn pushed(
     let mut digests = BTreeMap::new();
     let mut sent = HashSet::new();
     for (actor, component) in deployment.files {
+        let deployed = deployment.manifest.actors.get(&actor);
+        let deployed = deployed.map(|actor| actor.name.value.as_str());
         digests.insert(actor, component.digest.to_string());
+
         // Several actors may run the same component.
         if sent.insert(component.digest) {
-            push::send(client, component, output)?;
+            push::send_revision(client, component, deployed, output)?;
         }
     }
     Ok(weft_api::Deploy {

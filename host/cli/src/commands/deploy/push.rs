@@ -3,15 +3,18 @@
 use std::path::Path;
 
 use serde_json::json;
-use weft_api::ops;
+use weft_api::{Actors, ByName, PushQuery, ops};
 use weft_compose::mount::Mount;
 use weft_engine::component::ComponentBytes;
+use weft_engine::digest::Digest;
 use weft_project::app::packing;
 use weft_project::app::source::{self};
+use weft_runtime::artifact::patch;
 
+use super::pushed::PushedComponents;
 use crate::app_args::RegistryArgs;
 use crate::args::show_bytes;
-use crate::client::admin::{AdminClient, HostArgs};
+use crate::client::admin::{AdminClient, Endpoint, HostArgs};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, with_progress};
 
@@ -63,29 +66,102 @@ pub(crate) fn run(push: &Push, output: Output) -> Result<(), Failure> {
     }
     let client = push.host.client()?;
     let (digest, len) = (component.digest, component.bytes.len());
-    send(&client, component, output)?;
+    send_revision(&client, component, None, output)?;
     match output {
         Output::Text => print(&digest.to_string()),
         Output::Json => print_json(&json!({ "component": digest, "component_bytes": len })),
     }
 }
 
-/// Sends a component to the host, unless the host already has it.
+/// Sends a component to the host as a whole, unless the host already has it.
 pub(crate) fn send(client: &AdminClient, component: ComponentBytes, output: Output) -> Result<(), Failure> {
-    if client.has(&ops::HAS_ARTIFACT.request().at(component.digest))? {
+    if is_stored(client, &component)? {
         return Ok(());
     }
+    upload(
+        client,
+        &component,
+        &PushQuery::default(),
+        &component.bytes,
+        output,
+    )
+}
+
+/// Like [`send`], but sends only a patch if this user has pushed the deployed component of `actor`.
+pub(crate) fn send_revision(
+    client: &AdminClient,
+    component: ComponentBytes,
+    actor: Option<&str>,
+    output: Output,
+) -> Result<(), Failure> {
+    if component.bytes.len() < patch::COMPONENT_LEN_MIN {
+        return send(client, component, output);
+    }
+    if is_stored(client, &component)? {
+        return Ok(());
+    }
+
+    // The host passes a patch on to other hosts even if it gets the whole component.
+    let base = actor.and_then(|actor| deployed_component(client, actor));
+    let query = PushQuery {
+        base: base.map(|base| base.to_string()),
+    };
+    // A socket on this machine takes a whole component in less time than a patch takes to make.
+    let pushed = PushedComponents::of_user().filter(|_| !matches!(client.endpoint, Endpoint::Socket(_)));
+    let base = pushed
+        .as_ref()
+        .zip(base)
+        .and_then(|(pushed, base)| pushed.get(base));
+    let patch = base.and_then(|base| patch::between(&base, &component.bytes).ok());
+
+    match patch.map(|patch| upload(client, &component, &query, &patch, output)) {
+        Some(Err(failure)) if failure.code.as_deref() != Some("digest") => return Err(failure),
+        Some(Ok(())) => {}
+        // The host lacks the base, or it is too old for patches.
+        Some(Err(_)) | None => upload(client, &component, &query, &component.bytes, output)?,
+    }
+
+    if let Some(pushed) = pushed {
+        // Without its copy, the next deploy sends a whole component.
+        let _ = pushed.put(&component);
+    }
+    Ok(())
+}
+
+fn is_stored(client: &AdminClient, component: &ComponentBytes) -> Result<bool, Failure> {
+    client.has(&ops::HAS_ARTIFACT.request().at(component.digest))
+}
+
+/// The component that the actor with this full name runs, if the host says so.
+fn deployed_component(client: &AdminClient, actor: &str) -> Option<Digest> {
+    let Actors { actors, .. } = client.send(&ops::LIST_ACTORS.query(&ByName::new(actor))).ok()?;
+    actors.first()?.component.parse().ok()
+}
+
+/// Sends `body`, which is the component or a patch.
+fn upload(
+    client: &AdminClient,
+    component: &ComponentBytes,
+    query: &PushQuery,
+    body: &[u8],
+    output: Output,
+) -> Result<(), Failure> {
+    let path = component.path.display();
+    let kind = if patch::is_patch(body) { "a patch of " } else { "" };
     let what = format!(
-        "sending {} ({}) to the host, which compiles it",
-        component.path.display(),
-        show_bytes(component.bytes.len() as u64)
+        "sending {kind}{path} ({}) to the host, which compiles it",
+        show_bytes(body.len() as u64)
     );
-    let upload = ops::PUT_ARTIFACT
-        .component(component.bytes.into())
+
+    let request = ops::PUT_ARTIFACT
+        .component(query, body.to_vec().into())
         .at(component.digest);
-    let pushed = with_progress(&what, output, || client.put(&upload));
-    pushed.map(drop).map_err(|failure| {
-        let text = format!("failed to push {}: {}", component.path.display(), failure.message);
-        Failure::text(failure.exit, text)
+    let pushed = with_progress(&what, output, || client.put(&request));
+    pushed.map(drop).map_err(|failure| Failure {
+        code: failure.code,
+        ..Failure::text(
+            failure.exit,
+            format!("failed to push {path}: {}", failure.message),
+        )
     })
 }

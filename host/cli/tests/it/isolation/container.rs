@@ -1,32 +1,42 @@
 //! The memory of guests with large images in a container. The files of a cgroup are imitated, so nothing enforces their limit.
 
-mod kernel {
-    use std::process::Command;
+use std::process::Command;
 
+use crate::support::command;
+
+/// `weft` in a container with a memory limit of `limit` bytes.
+pub(super) fn in_container(limit: u64) -> Command {
+    weft_servers::require("namespaces");
+    let script = r#"mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory &&
+        echo "$0" | tee memory.max > memory/memory.limit_in_bytes && exec "$@""#;
+    let plain = command();
+
+    let mut command = Command::new("unshare");
+    command.args([
+        "--map-root-user",
+        "--mount",
+        "sh",
+        "-c",
+        script,
+        &limit.to_string(),
+    ]);
+    command.arg(plain.get_program());
+    command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command
+}
+
+mod kernel {
     use futures::future::join_all;
 
+    use super::in_container;
     use crate::support::guests::LARGE_IMAGE;
-    use crate::support::{Reply, Weft, assert_all_ok, command, guest};
+    use crate::support::{Reply, Weft, assert_all_ok, guest};
 
     const LIMIT_MIB: u64 = 1_024;
 
     fn start() -> Weft {
-        weft_servers::require("namespaces");
-        let script = r#"mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory &&
-            echo "$0" | tee memory.max > memory/memory.limit_in_bytes && exec "$@""#;
-        let plain = command();
-
-        let mut command = Command::new("unshare");
-        command.args([
-            "--map-root-user",
-            "--mount",
-            "sh",
-            "-c",
-            script,
-            &(LIMIT_MIB << 20).to_string(),
-        ]);
-        command.arg(plain.get_program()).arg("up").arg(guest(LARGE_IMAGE));
-        command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let mut command = in_container(LIMIT_MIB << 20);
+        command.arg("up").arg(guest(LARGE_IMAGE));
         Weft::spawn(command, tempfile::tempdir().unwrap().into())
     }
 

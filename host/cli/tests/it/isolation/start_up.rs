@@ -192,7 +192,6 @@ mod slow {
         let mut weft = Weft::up(&[], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
         put_secret(&weft, &app, "first").await;
         weft.cli(&["deploy", &app.arg()]).await;
-        let compiled = weft.metric(COMPILED).await;
 
         put_secret(&weft, &app, MARKER).await;
         assert_eq!(text(&weft, "/").await, format!("red {MARKER} small"));
@@ -206,10 +205,10 @@ mod slow {
             assert_eq!(text(&weft, "/").await, settings.replace("{}", MARKER));
             assert_eq!(weft.metric(SAVED).await, Some(saved), "{change}");
         }
-        assert_eq!(weft.metric(COMPILED).await, compiled);
 
         assert!(deploy(&weft, &app, "env.MODE=large").await.0);
         assert_eq!(text(&weft, "/stored").await, (6 << 20).to_string());
+        assert_eq!(weft.metric(COMPILED).await, Some(1.0));
         assert!(!weft.final_log().contains(MARKER));
 
         // A new run of the host has no image until the first call.
@@ -247,7 +246,7 @@ mod slow {
     }
 
     #[tokio::test]
-    async fn image_outlasts_its_unloaded_component_but_not_the_budget() {
+    async fn image_outlasts_its_unloaded_component_and_needs_no_place_among_the_loaded() {
         let app = app("", "");
         let weft = deployed(&app, &["--unload-after", "100ms", "--loaded-components", "1"]).await;
         let boot = text(&weft, "/boot").await;
@@ -260,7 +259,6 @@ mod slow {
         .await;
         assert_eq!(text(&weft, "/boot").await, boot);
 
-        // The other app's image takes the only place.
         let other = AppFile::new(
             &std::fs::read_to_string(app.path())
                 .unwrap()
@@ -277,8 +275,8 @@ mod slow {
         ])
         .await;
         weft.cli(&["deploy", &other.arg()]).await;
-        assert_ne!(text(&weft, "/boot").await, boot);
-        assert_eq!(weft.metric(SAVED).await, Some(3.0));
+        assert_eq!(text(&weft, "/boot").await, boot);
+        assert_eq!(weft.metric(SAVED).await, Some(2.0));
     }
 
     #[tokio::test]

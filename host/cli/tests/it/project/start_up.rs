@@ -106,6 +106,18 @@ impl Served {
         assert_eq!(self.answer().await["key"], "rotated");
     }
 
+    /// Rebuilds the project after `edit`, which must give it another size of memory. Its deploy must compile nothing.
+    async fn assert_shares_its_template(&self, edit: &str) {
+        let compiled = "weft_component_compile_duration_seconds_count{weft_outcome=\"ok\"}";
+        let before = self.weft.metric(compiled).await;
+
+        self.project.run(&format!("cd app; {edit}; weft build"));
+        assert!(self.deploy("plain").await.0);
+        assert_eq!(self.answer().await["color"], "red");
+        assert_eq!(self.weft.metric(compiled).await, before);
+        assert_eq!(self.weft.metric("weft_component_templates").await, Some(1.0));
+    }
+
     async fn assert_repeated(&self, mode: &str, reason: &str) {
         let (is_deployed, output) = self.deploy(mode).await;
         assert!(is_deployed, "{output}");
@@ -130,6 +142,11 @@ mod languages {
             assert!(received == texts, "{count}");
         }
 
+        served
+            .assert_shares_its_template(
+                "sed -i '1s/^/globalThis.ballast = new Uint8Array(5 << 20).fill(1);/' api/app.js",
+            )
+            .await;
         served.assert_repeated("write", "attempts a write").await;
         served
             .assert_repeated("time", "api/app.js:9 takes the time")
@@ -149,6 +166,9 @@ mod languages {
         let served = Served::new("python", &files).await;
         served.assert_one_start_up_with_real_settings().await;
 
+        served
+            .assert_shares_its_template("echo python-dateutil==2.9.0.post0 >>requirements.txt; sed -i '1s/^/import dateutil.parser/' api/app.py")
+            .await;
         let (is_deployed, output) = served.deploy("write").await;
         assert!(!is_deployed, "{output}");
         assert_has(&output, "attempts a write (wasi:keyvalue/store.set)");

@@ -16,8 +16,6 @@ use weft_lattice::control::Index;
 use weft_runtime::artifact::Components;
 use weft_runtime::artifact::prepare::{Needs, Preparation, Prepared};
 
-use crate::desired::Desired;
-
 /// How long a round waits for all its new preparations together. That is enough to fetch and unpack small artifacts.
 const ROUND_WAIT: Duration = Duration::from_millis(200);
 
@@ -37,8 +35,6 @@ struct Round {
     /// The needs that require no preparation. Thousands of actors may share one.
     met: HashSet<Needs>,
     wait_until: Option<Instant>,
-    /// Whether the cache has room beside the machine code of this host's actors.
-    has_room: Option<bool>,
 }
 
 struct Load {
@@ -84,17 +80,12 @@ impl Loads {
     }
 
     /// Returns whether `record` can be loaded, and starts to prepare it if not.
-    pub(super) async fn poll(
-        &mut self,
-        record: &ActorRecord,
-        desired: &Desired,
-        holds: Holds,
-    ) -> Poll<Result<(), String>> {
+    pub(super) async fn poll(&mut self, record: &ActorRecord, holds: Holds) -> Poll<Result<(), String>> {
         let needs = self.components.needs(record)?;
         let mut load = match self.round.loads.remove(&needs) {
             Some(load) => load,
             None if self.round.met.contains(&needs) => return Poll::Ready(Ok(())),
-            None => match self.resume_or_start(record, needs, desired).await {
+            None => match self.resume_or_start(record, needs).await {
                 Some(load) => load,
                 None => return Poll::Ready(Ok(())),
             },
@@ -115,12 +106,7 @@ impl Loads {
     }
 
     /// Returns `None` if the actor needs no preparation.
-    async fn resume_or_start(
-        &mut self,
-        record: &ActorRecord,
-        needs: Needs,
-        desired: &Desired,
-    ) -> Option<Load> {
+    async fn resume_or_start(&mut self, record: &ActorRecord, needs: Needs) -> Option<Load> {
         let failure = match self.earlier.remove(&needs) {
             Some(mut running) if running.outcome.is_none() => {
                 running.outcome = running.preparation.clone().now_or_never();
@@ -128,9 +114,7 @@ impl Loads {
             }
             ended => ended.and_then(|ended| ended.outcome?.err()),
         };
-        // If the cache cannot hold all actors, compiling one would evict another, so the first call compiles.
-        if self.components.is_prepared(needs) || self.components.is_loadable(needs) && !self.has_room(desired)
-        {
+        if self.components.is_prepared(needs) {
             self.round.met.insert(needs);
             return None;
         }
@@ -152,19 +136,6 @@ impl Loads {
             holds_at: None,
             holds_start: false,
         })
-    }
-
-    fn has_room(&mut self, desired: &Desired) -> bool {
-        let is_here = |actor: &&ActorRecord| {
-            self.host
-                .as_ref()
-                .is_none_or(|host| desired.is_placed(&actor.name, host))
-        };
-        let actors = desired.actors.values().map(|actor| &**actor).filter(is_here);
-        *self
-            .round
-            .has_room
-            .get_or_insert_with(|| self.components.has_room_beside(actors))
     }
 
     fn running(&self) -> impl Iterator<Item = &Load> {

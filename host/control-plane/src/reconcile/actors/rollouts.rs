@@ -265,10 +265,7 @@ impl LoadedActors {
                 if !self.current.contains_key(name) && !self.is_placed(desired, name) {
                     actor.loaded = None;
                 } else if actor.loaded.is_none() {
-                    match self
-                        .load_if_prepared(&actor.record, desired, Holds::Nothing)
-                        .await
-                    {
+                    match self.load_if_prepared(&actor.record, Holds::Nothing).await {
                         Poll::Pending => {
                             running.is_loaded = false;
                             running.probes = None;

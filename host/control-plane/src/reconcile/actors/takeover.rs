@@ -106,7 +106,7 @@ impl Takeover {
         let own = desired.actors.values().map(|actor| &**actor);
         let own = Vec::from_iter(own.filter(|actor| desired.is_placed(&actor.name, self.mesh.name())));
         let mut future = self.takeovers(&desired, situation);
-        future.extend(own.iter().filter_map(|actor| before_last_deploy(&desired, actor)));
+        future.extend(own.iter().filter_map(|actor| desired.before_last_deploy(actor)));
 
         let mut seen = HashSet::new();
         let missing = future
@@ -124,16 +124,6 @@ impl Takeover {
             }
             if self.failed.contains(&needs) {
                 continue;
-            }
-            if !self
-                .components
-                .has_room_beside(own.iter().copied().chain(&future))
-            {
-                tracing::warn!(
-                    backlog,
-                    "the cache of machine code is full, so some actors are compiled only when they move here"
-                );
-                break;
             }
 
             match self.components.prepare_in_background(actor, needs).await {
@@ -169,15 +159,4 @@ impl Takeover {
             planned.filter_map(|name| Some(&desired.canaries.get(&name.app_name())?.actors.get(name)?.0));
         current.chain(new).cloned().collect()
     }
-}
-
-/// An actor with the component that a rollback would give it. The inputs of an earlier initialization are unknown.
-fn before_last_deploy(desired: &Desired, actor: &ActorRecord) -> Option<ActorRecord> {
-    let before = desired.apps.get(&actor.name.app_name())?.before.as_ref()?;
-    let component = before.components.get(actor.name.name())?;
-
-    (*component != actor.component && !actor.preinitialize).then(|| ActorRecord {
-        component: component.clone(),
-        ..actor.clone()
-    })
 }

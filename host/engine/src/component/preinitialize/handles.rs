@@ -7,6 +7,10 @@
 //!
 //! The numbers are read from the host's resource table. That table and the guest's table both reuse the entry that was
 //! freed last, and each resource of WASI has one entry in both. Only a resource that the guest defines breaks this rule.
+//!
+//! The template of a component with a start-up is compiled before its handles are known, so it gets the export of [`any`] instead.
+
+pub(crate) mod any;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -18,9 +22,10 @@ use wasm_encoder::{
     ValType,
 };
 use wasmparser::component_types::{ComponentAnyTypeId, ComponentInstanceTypeId};
+use wasmparser::types::TypesRef;
 use wasmparser::{CanonicalFunction, Parser, Payload, Validator};
 use wasmtime::component::types::ComponentItem;
-use wasmtime::component::{Component, ComponentExportIndex, Resource};
+use wasmtime::component::{Component, ComponentExportIndex, Resource, Val};
 use wasmtime::error::Context as _;
 use wasmtime::{bail, ensure};
 use wasmtime_wasi::WasiView;
@@ -93,6 +98,8 @@ pub struct KeptHandles {
     /// The function that takes them.
     pub export: ComponentExportIndex,
     pub handles: Vec<Handle>,
+    /// Whether the function is the export of [`any`].
+    takes_any: bool,
 }
 
 impl KeptHandles {
@@ -105,7 +112,17 @@ impl KeptHandles {
         Some(Self {
             export,
             handles: handles.collect::<Option<_>>()?,
+            takes_any: false,
         })
+    }
+
+    /// Returns the arguments of each call that passes `resources`, which stand for the handles, to the guest.
+    pub fn calls(&self, resources: Vec<Val>) -> Vec<Vec<Val>> {
+        if self.takes_any {
+            any::calls(&self.handles, resources)
+        } else {
+            vec![resources]
+        }
     }
 }
 
@@ -207,29 +224,38 @@ pub(crate) fn with_export(mut component: Vec<u8>, handles: &[Handle]) -> wasmtim
         .function()
         .params(parameters.iter().map(|(name, ty)| (name.as_str(), *ty)))
         .result(None);
-    aliases.alias(Alias::CoreInstanceExport {
-        instance: types.core_instance_count(),
-        kind: ExportKind::Func,
-        name: "take",
-    });
-    ModuleSection(&taking(handles.len())).append_to_component(&mut component);
-    InstanceSection::new()
-        .instantiate(types.module_count(), [] as [(&str, ModuleArg); 0])
-        .append_to_component(&mut component);
     aliases.append_to_component(&mut component);
     signature.append_to_component(&mut component);
+    export_taker(&mut component, types, EXPORT, first + 2 * count, handles.len());
+    Ok(component)
+}
+
+/// Appends the export `name`, which does nothing. It has the type with the index `ty`, whose parameters are `count` core values. `types`
+/// must describe all core items and functions of the component.
+fn export_taker(component: &mut Vec<u8>, types: TypesRef<'_>, name: &str, ty: u32, count: usize) {
+    ModuleSection(&taking(count)).append_to_component(component);
+    InstanceSection::new()
+        .instantiate(types.module_count(), [] as [(&str, ModuleArg); 0])
+        .append_to_component(component);
+    ComponentAliasSection::new()
+        .alias(Alias::CoreInstanceExport {
+            instance: types.core_instance_count(),
+            kind: ExportKind::Func,
+            name: "take",
+        })
+        .append_to_component(component);
+
     CanonicalFunctionSection::new()
-        .lift(types.function_count(), first + 2 * count, [])
-        .append_to_component(&mut component);
+        .lift(types.function_count(), ty, [])
+        .append_to_component(component);
     ComponentExportSection::new()
         .export(
-            EXPORT,
+            name,
             ComponentExportKind::Func,
             types.component_function_count(),
             None,
         )
-        .append_to_component(&mut component);
-    Ok(component)
+        .append_to_component(component);
 }
 
 fn creates_resources(component: &[u8]) -> bool {
@@ -247,12 +273,7 @@ fn creates_resources(component: &[u8]) -> bool {
 
 /// The index of an instance that exports the resource `name` of an imported interface. Returns `None` unless the component
 /// imports exactly one version of the interface, because each version has its own type.
-fn imported_resource(
-    component: &[u8],
-    types: wasmparser::types::TypesRef<'_>,
-    interface: &str,
-    name: &str,
-) -> Option<u32> {
+fn imported_resource(component: &[u8], types: TypesRef<'_>, interface: &str, name: &str) -> Option<u32> {
     use wasmparser::component_types::ComponentEntityType::{Instance, Type};
     let resource_of = |id: ComponentInstanceTypeId| match types[id].exports.get(name)?.ty {
         Type {

@@ -10,6 +10,9 @@
 //!   real memory only if the reserve is too small.
 //! - A module that has mutable globals, including those two, exports [`RESET`].
 //!
+//! In a template, the module that defines the memory imports it instead. The initial size of the memory and the initial values of
+//! [variables](split::Variable) are further globals, which [`INITIALIZE`] sets.
+//!
 //! New entries are appended to their sections, so existing indices do not change.
 
 use std::borrow::Cow;
@@ -17,13 +20,14 @@ use std::ops::Range;
 
 use wasm_encoder::{
     BlockType, CodeSection, ConstExpr, Encode as _, EntityType, ExportKind, ExportSection, Function,
-    FunctionSection, GlobalType, ImportSection, InstructionSink, MemorySection, RawSection, SectionId,
-    TypeSection, ValType,
+    FunctionSection, GlobalType, ImportSection, Instruction, InstructionSink, MemorySection, RawSection,
+    SectionId, TypeSection, ValType,
 };
 use wasmparser::{BinaryReader, FunctionBody, MemoryType, Operator, Parser, Payload, TypeRef};
 
 use super::allowed::check_instruction;
 use super::{NotRestorable, sections};
+use crate::component::{memory_module, split};
 
 /// The name of the added function that sets all globals to their initial values. The lower half of its argument is the number of
 /// reserve pages that the next invocation must not use, and the upper half is the number of pages by which it enlarges the reserve. It
@@ -31,6 +35,9 @@ use super::{NotRestorable, sections};
 pub(super) const RESET: &str = "weft:reset";
 /// The name under which the memory is exported.
 pub(super) const MEMORY: &str = "weft:memory";
+/// The name of the function that a module of a template gets if it has variables or the reserve. It takes the initial pages of the memory
+/// and the initial value of each variable, stores them for [`RESET`], and calls that function.
+pub(super) const INITIALIZE: &str = "weft:initialize";
 
 /// The order of sections in a module, which differs from the order of their IDs.
 const ORDER: [SectionId; 13] = {
@@ -69,6 +76,8 @@ pub(super) struct Module<'a> {
     globals: u32,
     /// The index of each mutable global that the module defines, with the instructions of its initializer.
     mutable: Vec<(u32, &'a [u8])>,
+    /// The indices of the mutable globals whose initial values a template imports.
+    pub(super) variables: Vec<u32>,
     bodies: Vec<Body>,
 }
 
@@ -92,6 +101,7 @@ pub(super) struct Changes {
     pub(super) reserve: Option<u64>,
     /// The pages of the memory without the reserve.
     pub(super) initial_pages: u64,
+    pub(super) is_template: bool,
 }
 
 /// An entry to append to a section.
@@ -127,6 +137,11 @@ impl<'a> Module<'a> {
                     module.memories = memories.into_iter().collect::<Result<_, _>>()?;
                 }
                 Payload::GlobalSection(globals) => {
+                    let variables = split::variables(globals.clone())?.into_iter();
+                    module.variables = variables
+                        .map(|variable| module.globals + variable.position)
+                        .collect();
+
                     for global in globals {
                         let global = global?;
                         if global.ty.mutable {
@@ -155,7 +170,6 @@ impl<'a> Module<'a> {
     pub(super) fn rewrite(&self, changes: Changes) -> Result<Vec<u8>, NotRestorable> {
         let reserve = changes.reserve.map(|pages| Reserve {
             pages: pages as i32,
-            initial_pages: changes.initial_pages as i32,
             spare: self.globals,
             withheld: self.globals + 1,
             grow: self.functions + 1,
@@ -164,6 +178,9 @@ impl<'a> Module<'a> {
             .into_iter()
             .map(|(id, data)| (id, Cow::Borrowed(data)))
             .collect();
+        if changes.is_template && changes.added_pages.is_some() {
+            sections.retain(|(id, _)| *id != SectionId::Memory as u8);
+        }
         for (id, data) in &mut sections {
             match (changes.added_pages, reserve) {
                 (Some(pages), _) if *id == SectionId::Memory as u8 => {
@@ -183,18 +200,22 @@ impl<'a> Module<'a> {
         Ok(output.finish())
     }
 
-    fn larger_memory(&self, pages: u64) -> Result<Vec<u8>, NotRestorable> {
-        let (mut section, mut bytes) = (MemorySection::new(), Vec::new());
-        for memory in &self.memories {
-            section.memory(wasm_encoder::MemoryType {
-                minimum: memory.initial + pages,
-                maximum: memory.maximum,
-                memory64: false,
-                shared: false,
-                page_size_log2: None,
-            });
+    /// The type of the module's only memory, with `pages` more.
+    pub(super) fn memory_with(&self, pages: u64) -> wasm_encoder::MemoryType {
+        wasm_encoder::MemoryType {
+            minimum: self.memories[0].initial + pages,
+            maximum: self.memories[0].maximum,
+            memory64: false,
+            shared: false,
+            page_size_log2: None,
         }
-        section.encode(&mut bytes);
+    }
+
+    fn larger_memory(&self, pages: u64) -> Result<Vec<u8>, NotRestorable> {
+        let mut bytes = Vec::new();
+        MemorySection::new()
+            .memory(self.memory_with(pages))
+            .encode(&mut bytes);
         Ok(split_number(&bytes)?.1.to_vec())
     }
 
@@ -234,30 +255,46 @@ impl<'a> Module<'a> {
                 index.encode(bytes);
             }
         };
+
         if changes.added_pages.is_some() {
             add(SectionId::Export, &export(MEMORY, ExportKind::Memory, 0));
+        }
+        if changes.added_pages.is_some() && changes.is_template {
+            add(SectionId::Import, &|bytes| {
+                MEMORY.encode(bytes);
+                memory_module::MEMORY.encode(bytes);
+                EntityType::Memory(self.memory_with(0)).encode(bytes);
+            });
         }
         if self.mutable.is_empty() && reserve.is_none() {
             return added;
         }
-        add(SectionId::Type, &|bytes| {
-            const FUNCTION_TYPE: u8 = 0x60;
-            bytes.push(FUNCTION_TYPE);
-            [ValType::I32].as_slice().encode(bytes);
-            [ValType::I32].as_slice().encode(bytes);
-        });
+
+        let mut globals = Vec::from_iter(reserve.iter().flat_map(|reserve| [reserve.pages, 0]));
+        let is_initialized = changes.is_template && (reserve.is_some() || !self.variables.is_empty());
+        let imported = is_initialized.then(|| self.globals + globals.len() as u32);
+        let mut functions = vec![(self.types, self.reset(changes, reserve, imported))];
+        functions.extend(reserve.map(|reserve| (self.types, reserve.grow())));
+        add(SectionId::Type, &function_type(1, &[ValType::I32]));
         add(
             SectionId::Export,
             &export(RESET, ExportKind::Func, self.functions),
         );
-        for function in [self.reset(reserve)]
-            .into_iter()
-            .chain(reserve.map(Reserve::grow))
-        {
-            add(SectionId::Function, &|bytes| self.types.encode(bytes));
+
+        if let Some(first) = imported {
+            let count = 1 + self.variables.len();
+            let index = self.functions + functions.len() as u32;
+            add(SectionId::Type, &function_type(count, &[]));
+            add(SectionId::Export, &export(INITIALIZE, ExportKind::Func, index));
+            functions.push((self.types + 1, self.initialize(first)));
+            globals.resize(globals.len() + count, 0);
+        }
+
+        for (ty, function) in functions {
+            add(SectionId::Function, &|bytes| ty.encode(bytes));
             add(SectionId::Code, &|bytes| function.encode(bytes));
         }
-        for initial in reserve.iter().flat_map(|reserve| [reserve.pages, 0]) {
+        for initial in globals {
             add(SectionId::Global, &|bytes| {
                 let ty = GlobalType {
                     val_type: ValType::I32,
@@ -271,27 +308,42 @@ impl<'a> Module<'a> {
         added
     }
 
-    fn reset(&self, reserve: Option<Reserve>) -> Function {
+    /// Builds [`INITIALIZE`], which stores its arguments in the globals from `first` on.
+    fn initialize(&self, first: u32) -> Function {
+        let mut function = Function::new([]);
+        let mut code = function.instructions();
+        for argument in 0..=self.variables.len() as u32 {
+            code.local_get(argument).global_set(first + argument);
+        }
+
+        code.i32_const(0).call(self.functions).drop().end();
+        function
+    }
+
+    /// Builds [`RESET`]. `imported` is the first of the globals that [`INITIALIZE`] sets, if the module has that function.
+    fn reset(&self, changes: Changes, reserve: Option<Reserve>, imported: Option<u32>) -> Function {
         let mut function = Function::new([]);
         for (index, initial) in &self.mutable {
-            function
-                .raw(initial.iter().copied())
-                .instructions()
-                .global_set(*index);
+            match imported.zip(self.variables.iter().position(|variable| variable == index)) {
+                Some((first, number)) => {
+                    function.instruction(&Instruction::GlobalGet(first + 1 + number as u32))
+                }
+                None => function.raw(initial.iter().copied()),
+            };
+            function.instructions().global_set(*index);
         }
+
+        let initial_pages = |code: &mut InstructionSink<'_>| {
+            match imported {
+                Some(first) => code.global_get(first),
+                None => code.i32_const(changes.initial_pages as i32),
+            };
+        };
         let mut code = function.instructions();
         match reserve {
-            Some(Reserve {
-                initial_pages,
-                spare,
-                withheld,
-                ..
-            }) => {
-                code.memory_size(0)
-                    .global_get(spare)
-                    .i32_sub()
-                    .i32_const(initial_pages)
-                    .i32_sub();
+            Some(Reserve { spare, withheld, .. }) => {
+                initial_pages(code.memory_size(0).global_get(spare).i32_sub());
+                code.i32_sub();
                 code.local_get(0).i32_const(16).i32_shr_u().if_(BlockType::Empty);
                 code.local_get(0)
                     .i32_const(16)
@@ -299,10 +351,8 @@ impl<'a> Module<'a> {
                     .memory_grow(0)
                     .drop()
                     .end();
-                code.memory_size(0)
-                    .i32_const(initial_pages)
-                    .i32_sub()
-                    .global_set(spare);
+                initial_pages(code.memory_size(0));
+                code.i32_sub().global_set(spare);
                 code.local_get(0).i32_const(0xffff).i32_and().global_set(withheld)
             }
             None => code.i32_const(0),
@@ -338,7 +388,6 @@ impl Body {
 #[derive(Clone, Copy)]
 struct Reserve {
     pages: i32,
-    initial_pages: i32,
     /// The global that counts the unused pages of the reserve.
     spare: u32,
     /// The global that counts the reserve pages that exceed the actor's memory limit.
@@ -395,6 +444,17 @@ impl Added {
         data.extend_from_slice(&self.bytes);
         sections[at].1 = data.into();
         Ok(())
+    }
+}
+
+/// Returns an encoder of the type of a function that takes `count` integers.
+fn function_type(count: usize, results: &[ValType]) -> impl Fn(&mut Vec<u8>) {
+    const FUNCTION_TYPE: u8 = 0x60;
+
+    move |bytes| {
+        bytes.push(FUNCTION_TYPE);
+        vec![ValType::I32; count].as_slice().encode(bytes);
+        results.encode(bytes);
     }
 }
 

@@ -20,6 +20,7 @@ use weft_control_plane::desired::Desired;
 use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
 use weft_engine::settings::artifact_len_max;
+use weft_runtime::artifact::patch;
 
 use super::uploads::{self, Piece};
 use crate::admin::Admin;
@@ -46,16 +47,20 @@ pub(crate) async fn has_artifact(
     scope: Scope,
     Checked(Path(digest)): Checked<Path<String>>,
 ) -> Result<StatusCode, Problem> {
-    let (deployer, digest) = (&admin.services.deployer, parse_digest(&digest)?);
-    let here = deployer.components().has(digest)
-        && !admin
-            .confinement
-            .is_foreign(&scope, &deployer.progress().desired, digest);
-    Ok(if here {
+    Ok(if is_readable(&admin, &scope, parse_digest(&digest)?) {
         StatusCode::OK
     } else {
         StatusCode::NOT_FOUND
     })
+}
+
+/// Whether this host stores a component that the client may use.
+fn is_readable(admin: &Admin, scope: &Scope, digest: Digest) -> bool {
+    let deployer = &admin.services.deployer;
+    deployer.components().has(digest)
+        && !admin
+            .confinement
+            .is_foreign(scope, &deployer.progress().desired, digest)
 }
 
 /// Receives a component, compiles it, and stores it if this host can run it.
@@ -64,11 +69,15 @@ pub(crate) async fn put_artifact(
     scope: Scope,
     sender: Sender,
     Checked(Path(digest)): Checked<Path<String>>,
+    Checked(Query(query)): Checked<Query<api::PushQuery>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<api::Pushed>, Problem> {
     let by = sender.with_note(None);
-    let pushed = match push(&admin, &digest, &headers, body).await {
+    let base = query.base.as_deref().map(parse_digest).transpose()?;
+    let base = base.filter(|base| is_readable(&admin, &scope, *base));
+
+    let pushed = match push(&admin, &digest, base, &headers, body).await {
         Ok(None) => {
             return Ok(Json(api::Pushed {
                 component: digest,
@@ -122,18 +131,40 @@ struct Pushed {
 }
 
 /// Waits until the request may hold a component in memory.
-pub(super) async fn push_turn(admin: &Admin) -> Result<tokio::sync::SemaphorePermit<'_>, Problem> {
-    let turn = tokio::time::timeout(PUSH_WAIT_MAX, admin.pushes.acquire()).await;
+pub(super) async fn push_turn(admin: &Admin) -> Result<tokio::sync::OwnedSemaphorePermit, Problem> {
+    let turn = tokio::time::timeout(PUSH_WAIT_MAX, admin.pushes.clone().acquire_owned()).await;
     turn.ok().and_then(Result::ok).ok_or_else(|| {
         let detail = format!("{PUSHES_MAX} other components are being pushed: try again later");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail)
     })
 }
 
-/// Receives a component, or a piece of one. `None` if more pieces must follow.
+/// Returns the component that a request's `body` stands for. The body is the component, or a patch against `base`.
+async fn component_in(admin: &Admin, base: Option<Digest>, body: Vec<u8>) -> Result<Vec<u8>, Problem> {
+    if !patch::is_patch(&body) {
+        return Ok(body);
+    }
+    let refused = |reason: String| {
+        let detail = format!("{reason}: send the whole component");
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "digest", detail)
+    };
+
+    let base = base
+        .ok_or_else(|| refused("the body is a patch, and this host does not have its `base`".to_owned()))?;
+    let patched = admin
+        .services
+        .deployer
+        .components()
+        .patched(base, body.into())
+        .await;
+    patched.map_err(|error| refused(error.to_string()))
+}
+
+/// Receives a component or a patch against `base`, or a piece of either. `None` if more pieces must follow.
 async fn push(
     admin: &Admin,
     digest: &str,
+    base: Option<Digest>,
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Option<Pushed>, Problem> {
@@ -149,7 +180,7 @@ async fn push(
             }
         }
     };
-    let _turn = push_turn(admin).await?;
+    let turn = push_turn(admin).await?;
     let bytes = match body {
         Some(body) => body::read(body, artifact_len_max()).await.map_err(|problem| {
             if problem.status == StatusCode::PAYLOAD_TOO_LARGE {
@@ -160,6 +191,8 @@ async fn push(
         })?,
         None => come,
     };
+
+    let bytes = component_in(admin, base, bytes).await?;
     let found = Digest::of(&bytes);
     if found != digest {
         let detail = format!(
@@ -177,7 +210,13 @@ async fn push(
     let component = component.within_limits();
     let component = component
         .map_err(|error| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "component", error.to_string()))?;
-    let loaded = admin.services.deployer.components().add(component).await;
+
+    let components = admin.services.deployer.components();
+    if let Some(base) = base {
+        components.note_base(digest, base);
+    }
+    // A compilation can outlast the timeout of a push.
+    let loaded = components.add_in_task(component, turn).await;
     let len = loaded
         .map(|loaded| loaded.description.len)
         .map_err(|error| Problem::from(&error))?;
