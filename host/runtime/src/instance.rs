@@ -25,6 +25,7 @@ use wasmtime_wasi_http::p2::bindings::Proxy;
 use wasmtime_wasi_http::p2::types::{HostIncomingRequest, HostResponseOutparam};
 use wasmtime_wasi_http::p3;
 use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
+use weft_engine::component::start_up::MemoryCopy;
 use weft_engine::memory::guests::{self, Share};
 use weft_engine::memory::restored::{RestoredSlot, drop_restored};
 use weft_engine::settings::Thresholds;
@@ -184,7 +185,7 @@ impl LiveInstance {
     }
 
     /// Returns a copy of the memory of an instance whose component is sealed.
-    pub(crate) fn copy_memory(&mut self) -> wasmtime::Result<Vec<u8>> {
+    pub(crate) fn copy_memory(&mut self) -> wasmtime::Result<MemoryCopy> {
         match &self.restorer {
             Some(restorer) => restorer.copy_memory(&mut self.store),
             None => wasmtime::bail!("the memory of the instance cannot be read"),

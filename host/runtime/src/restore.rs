@@ -63,6 +63,7 @@ use wasmtime::component::__internal::wasmtime_environ::component::TypeResourceTa
 use wasmtime::component::__internal::{CanonicalAbiInfo, InstanceType, InterfaceType, LowerContext};
 use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lower, TypedFunc};
 use weft_engine::component::rewrite::{EXPORT_PREFIX, EXPORT_WITHOUT_MEMORY, PAGE_LEN, PART_INFIX};
+use weft_engine::component::start_up::MemoryCopy;
 use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
 
@@ -168,7 +169,7 @@ struct Progress {
     open_handles: usize,
     result: Result<(), DiscardReason>,
     /// If this is set, the next call only copies the memory into it.
-    copy: Option<Vec<u8>>,
+    copy: Option<MemoryCopy>,
 }
 
 impl Restorer {
@@ -257,15 +258,13 @@ impl Restorer {
     }
 
     /// Returns a copy of the memory, as far as the guest sees it. The instance must be dropped afterwards.
-    pub(crate) fn copy_memory(&self, store: &mut Store<InstanceState>) -> wasmtime::Result<Vec<u8>> {
-        self.shared.progress.lock().copy = Some(Vec::new());
+    pub(crate) fn copy_memory(&self, store: &mut Store<InstanceState>) -> wasmtime::Result<MemoryCopy> {
+        self.shared.progress.lock().copy = Some(MemoryCopy::default());
         let added_pages = self.call(store, None, 0)?;
         let mut memory = self.shared.progress.lock().copy.take().unwrap_or_default();
 
         if self.shared.component.reserve > Some(0) {
-            memory.truncate(usize::try_from(
-                self.initial_len + u64::from(added_pages) * PAGE_LEN,
-            )?);
+            memory.len = usize::try_from(self.initial_len + u64::from(added_pages) * PAGE_LEN)?;
         }
         Ok(memory)
     }
@@ -438,7 +437,7 @@ unsafe impl Lower for Argument {
                 progress.result = shared.replace_handle_tables(cx, resource, &mut progress);
             }
         } else if let Some(copy) = &mut shared.progress.lock().copy {
-            copy.extend_from_slice(cx.as_slice_mut());
+            *copy = image::copy_of(cx.as_slice_mut());
         } else {
             shared
                 .component

@@ -65,10 +65,19 @@ impl StartUpExport {
     }
 }
 
+/// The parts of a memory that may differ from the initial memory.
+#[derive(Default)]
+pub struct MemoryCopy {
+    /// The size of the memory, as far as the guest sees it.
+    pub len: usize,
+    /// The address and the bytes of each part, in ascending order. Each part consists of whole pages of the system.
+    pub parts: Vec<(usize, Vec<u8>)>,
+}
+
 /// The state of an instance after its start-up. Globals are not part of it.
 pub struct State {
-    /// The memory, as far as the guest sees it.
-    pub memory: Vec<u8>,
+    /// The memory.
+    pub memory: MemoryCopy,
     /// The handles that the guest has left open.
     pub handles: Vec<Handle>,
 }
@@ -117,15 +126,10 @@ impl Image {
             engine.report().profile,
             &parts.file,
             &parts.index,
-            state.memory.len(),
+            state.memory.len,
         );
-        let addresses =
-            changed_addresses(&parts, &state.memory).map_err(|error| ImageError::Host(error.into()))?;
-        let changes = Vec::from_iter(
-            addresses
-                .iter()
-                .map(|address| &state.memory[*address..][..CHANGE_LEN]),
-        );
+        let changed = changes(&parts, &state.memory).map_err(|error| ImageError::Host(error.into()))?;
+        let (addresses, changes): (Vec<usize>, Vec<&[u8]>) = changed.into_iter().unzip();
 
         Ok(Self {
             component,
@@ -207,19 +211,22 @@ impl Image {
     }
 }
 
-/// Returns the addresses at which `memory` differs from the initial memory.
-fn changed_addresses(parts: &Parts, memory: &[u8]) -> io::Result<Vec<usize>> {
-    let mut addresses = Vec::new();
-    let mut initial = vec![0; PAGE_LEN as usize];
-    for (start, page) in (0..).step_by(initial.len()).zip(memory.chunks(initial.len())) {
-        parts.index.read_memory(&parts.file, start, &mut initial)?;
-
-        let pairs = std::iter::zip(page.chunks(CHANGE_LEN), initial.chunks(CHANGE_LEN));
-        let changed = (start..)
+/// Returns the pieces of `memory` that differ from the initial memory, with their addresses.
+fn changes<'m>(parts: &Parts, memory: &'m MemoryCopy) -> io::Result<Vec<(usize, &'m [u8])>> {
+    let copied = memory.parts.iter();
+    let pieces = copied.flat_map(|(start, bytes)| {
+        (*start..memory.len)
             .step_by(CHANGE_LEN)
-            .zip(pairs)
-            .filter(|(_, (now, before))| now != before);
-        addresses.extend(changed.map(|(address, _)| address));
+            .zip(bytes.chunks(CHANGE_LEN))
+    });
+
+    let mut changes = Vec::new();
+    let mut initial = [0; CHANGE_LEN];
+    for (address, piece) in pieces {
+        parts.index.read_memory(&parts.file, address, &mut initial)?;
+        if piece != initial {
+            changes.push((address, piece));
+        }
     }
-    Ok(addresses)
+    Ok(changes)
 }

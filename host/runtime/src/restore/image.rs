@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::sync::OnceLock;
 
 use rustix::param::page_size;
+use weft_engine::component::start_up::MemoryCopy;
 use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
 use weft_os::platform::{Region, revert_to_mapping, scan_private_pages};
@@ -107,6 +108,25 @@ impl Image {
     }
 }
 
+/// Copies the dirty pages of `memory`, or all of it if the kernel cannot list them.
+pub(super) fn copy_of(memory: &[u8]) -> MemoryCopy {
+    let mut dirty = DirtyPages::default();
+    let pages = match dirty.scan_up_to(memory, u64::MAX) {
+        Ok(()) => dirty.numbers,
+        Err(_) => Vec::from_iter(Some(0..memory.len() / page_size())),
+    };
+
+    let ranges = pages
+        .into_iter()
+        .map(|pages| pages.start * page_size()..pages.end * page_size());
+    MemoryCopy {
+        len: memory.len(),
+        parts: ranges
+            .map(|range| (range.start, memory[range].to_vec()))
+            .collect(),
+    }
+}
+
 /// The pages of one instance's memory that had a private copy at its last scan.
 #[derive(Default)]
 pub(super) struct DirtyPages {
@@ -123,6 +143,10 @@ impl DirtyPages {
     }
 
     fn scan(&mut self, memory: &[u8]) -> Result<(), DiscardReason> {
+        self.scan_up_to(memory, Thresholds::get().changed_len_max)
+    }
+
+    fn scan_up_to(&mut self, memory: &[u8], len_max: u64) -> Result<(), DiscardReason> {
         let (page_len, base) = (page_size(), memory.as_ptr().addr());
         let mut rest = base..base + memory.len();
         let mut found = [Region::default(); RANGES_PER_SCAN];
@@ -132,7 +156,7 @@ impl DirtyPages {
             for region in scan_private_pages(&mut rest, &mut found).map_err(|_| DiscardReason::Failed)? {
                 let (start, end) = (region.start as usize - base, region.end as usize - base);
                 self.len += end - start;
-                if self.len as u64 > Thresholds::get().changed_len_max {
+                if self.len as u64 > len_max {
                     return Err(DiscardReason::Dirty);
                 }
                 self.numbers.push(start / page_len..end / page_len);

@@ -114,18 +114,17 @@ pub(crate) fn send_revision(
         .and_then(|(pushed, base)| pushed.get(base));
     let patch = base.and_then(|base| patch::between(&base, &component.bytes).ok());
 
-    match patch.map(|patch| upload(client, &component, &query, &patch, output)) {
-        Some(Err(failure)) if failure.code.as_deref() != Some("digest") => return Err(failure),
-        Some(Ok(())) => {}
-        // The host lacks the base, or it is too old for patches.
-        Some(Err(_)) | None => upload(client, &component, &query, &component.bytes, output)?,
-    }
+    std::thread::scope(|scope| {
+        // If this copy cannot be stored, the next deploy sends a whole component.
+        scope.spawn(|| pushed.map(|pushed| pushed.put(&component)));
 
-    if let Some(pushed) = pushed {
-        // Without its copy, the next deploy sends a whole component.
-        let _ = pushed.put(&component);
-    }
-    Ok(())
+        match patch.map(|patch| upload(client, &component, &query, &patch, output)) {
+            Some(Err(failure)) if failure.code.as_deref() != Some("digest") => Err(failure),
+            Some(Ok(())) => Ok(()),
+            // The host lacks the base, or it is too old for patches.
+            Some(Err(_)) | None => upload(client, &component, &query, &component.bytes, output),
+        }
+    })
 }
 
 fn is_stored(client: &AdminClient, component: &ComponentBytes) -> Result<bool, Failure> {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use weft_servers::{Host, HostLog, Nats, Proxy};
 use xtask::{cache, sh};
 
-use super::projects::{Build, TS_SETTING, tenant, write_app};
+use super::projects::{NewProject, TS_SETTING, tenant, write_app};
 use super::served::{LIMIT, Served, sum_of_series};
 use crate::bench::process::get_many;
 use crate::bench::{Row, Subjects, measured, median};
@@ -90,9 +90,9 @@ type Sides = [Served; 2];
 pub(super) fn measure(subjects: &Subjects, before: &Path, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     let mut raw = Map::new();
     for language in &INTERPRETED {
-        let options = language.options;
-        let plain = Build { options, edit: ":" }.run(subjects)?;
-        let [setting, edited, larger] = language.edits.map(|edit| Build { options, edit }.run(subjects));
+        let project = NewProject::create(subjects, language.options)?;
+        let plain = project.build(":")?;
+        let [setting, edited, larger] = language.edits.map(|edit| project.build(edit));
 
         eprintln!("Measuring apps in {}", language.name);
         let mut sides = start(subjects, before, &UNLOADING)?;
@@ -130,11 +130,7 @@ pub(super) fn measure(subjects: &Subjects, before: &Path, rows: &mut Vec<Row>) -
         );
     }
 
-    let rust = Build {
-        options: "--lang rust",
-        edit: ":",
-    }
-    .run(subjects)?;
+    let rust = NewProject::create(subjects, "--lang rust")?.build(":")?;
     let mut sides = start(subjects, before, &UNLOADING)?;
     let [memory, disk] = further_apps(&sides, "Hello from", &rust)?;
     warm_calls(subjects, &sides, "Rust", &rust, RUST_WARM_CALLS, rows)?;

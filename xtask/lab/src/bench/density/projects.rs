@@ -15,41 +15,46 @@ const BUILD_LIMIT: Duration = Duration::from_secs(15 * 60);
 /// Lets a project in TypeScript read `REGION` at its top, and put it before its answer.
 pub(super) const TS_SETTING: &str = r#"sed -i 's|^const app = .*|const region = process.env.REGION ?? "";\n&|; s|c.text(text|c.text(region + text|' api/app.ts"#;
 
-/// A project of `weft new`, with one edit.
-#[derive(Clone, Copy)]
-pub(super) struct Build<'a> {
-    /// The options of `weft new`.
-    pub(super) options: &'a str,
-    /// A script that runs in the project's folder.
-    pub(super) edit: &'a str,
+/// A project of `weft new`. Only one exists at a time.
+pub(super) struct NewProject<'a> {
+    subjects: &'a Subjects,
+    folder: PathBuf,
 }
 
-impl Build<'_> {
-    /// Builds the project, and returns its component.
-    pub(super) fn run(self, subjects: &Subjects) -> anyhow::Result<Vec<u8>> {
-        let Self { options, edit } = self;
+impl<'a> NewProject<'a> {
+    /// Runs `weft new` with `options`.
+    pub(super) fn create(subjects: &'a Subjects, options: &str) -> anyhow::Result<Self> {
         let parent = subjects.scratch.join("density-project");
+        let folder = parent.join("shop");
         cache::remove(&parent)?;
         fs::create_dir_all(&parent)?;
 
+        let mut command = Command::new(&subjects.weft);
+        sh::read(
+            BUILD_LIMIT,
+            command.arg("new").arg(&folder).args(options.split_whitespace()),
+        )?;
+        Ok(Self { subjects, folder })
+    }
+
+    /// Builds the project after the script `edit`, and returns its component. The next build has the original source again.
+    pub(super) fn build(&self, edit: &str) -> anyhow::Result<Vec<u8>> {
         let script = format!(
-            r#". "$1"; "$0" new shop {options}; cd shop; {edit}; "$0" build --set actors.api.env.REGION=eu"#
+            r#". "$1"; cp -R api ../api; {edit}; "$0" build --set actors.api.env.REGION=eu; cp -R ../api .; rm -R ../api"#
         );
         let mut command = Command::new("sh");
-        command.args(["-ec", &script]).arg(&subjects.weft);
-        command
-            .arg(subjects.guests.join("rust-tools.sh"))
-            .current_dir(&parent);
+        command.args(["-ec", &script]).arg(&self.subjects.weft);
+        command.arg(self.subjects.guests.join("rust-tools.sh"));
         sh::run(
-            &format!("Building a project with {options}"),
+            "Building a project",
             BUILD_LIMIT,
-            &mut command,
+            command.current_dir(&self.folder),
         )?;
 
         let places = ["build/api.wasm", "target/wasm32-wasip2/release/api.wasm"];
         let built = places
             .iter()
-            .find_map(|place| fs::read(parent.join("shop").join(place)).ok());
+            .find_map(|place| fs::read(self.folder.join(place)).ok());
         built.context("the build has left no component")
     }
 }

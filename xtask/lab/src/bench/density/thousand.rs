@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use xtask::project::Project;
 use xtask::{cache, sh};
 
-use super::projects::{Build, TS_SETTING, tenant};
+use super::projects::{NewProject, TS_SETTING, tenant};
 use super::served::{LIMIT, Served, disk_mb};
 use crate::bench::process::{Kind, Server, get_text, memory_kib};
 use crate::bench::{Row, Subjects, measured};
@@ -117,8 +117,7 @@ fn build(subjects: &Subjects, options: &str, package: &str) -> anyhow::Result<Ve
             &format!("; npm install --ignore-scripts --no-audit {package}; sed -i '1s|^|{kept}|' api/app.ts");
     }
 
-    let options = &format!("--lang ts {options}");
-    Build { options, edit: &edit }.run(subjects)
+    NewProject::create(subjects, &format!("--lang ts {options}"))?.build(&edit)
 }
 
 /// The links and providers of a project that `weft new` has made with `options`.
