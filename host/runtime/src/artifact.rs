@@ -334,10 +334,11 @@ impl Components {
         component: ComponentBytes,
         permit: impl Send + 'static,
     ) -> Result<Arc<LazyComponent>, ArtifactError> {
+        let waiting = self.preparations.pushes.clone();
         let slot = self.slot(component.digest).lock_owned().await;
         let this = self.clone();
         let task = async move {
-            let _permit = permit;
+            let _held = (permit, waiting);
             this.add_to(slot, component).await
         };
 
@@ -349,6 +350,12 @@ impl Components {
         added
             .map_err(ArtifactError::Broken)?
             .ok_or(ArtifactError::Stopping)?
+    }
+
+    /// Waits until no task compiles the component `digest`.
+    pub async fn wait_for_compilation(&self, digest: Digest) {
+        let _waiting = self.preparations.pushes.clone();
+        drop(self.slot(digest).lock_owned().await);
     }
 
     async fn add_to(

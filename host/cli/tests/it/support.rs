@@ -379,6 +379,11 @@ impl Weft {
         self.log()
     }
 
+    /// The id of the host's process.
+    pub(crate) fn id(&self) -> u32 {
+        self.host.process.id()
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         self.host.process.signal(signal);
     }

@@ -17,6 +17,7 @@ use wasm_encoder::{
     ValType,
 };
 use weft_os::files::write_with_holes;
+use weft_os::platform;
 
 use super::rewrite::{PAGE_LEN, reserve_pages};
 use super::split::Split;
@@ -204,7 +205,7 @@ impl Frame {
     }
 }
 
-/// Writes the module of `split` and its index into an empty `file`. Pages of zeros take no space.
+/// Writes the module of `split` and its index into an empty `file`. Pages of zeros take no space on a disk.
 pub(super) fn write(
     profile: Profile,
     split: &Split<'_>,
@@ -220,13 +221,23 @@ pub(super) fn write(
         len: 0,
     };
     let frame = Frame::compile(profile, index)?;
-    frame.write(|bytes, at| write_with_holes(file, bytes, at as u64))?;
+
+    // Such a file system allocates a hole when a mapping reads it, and kills the process if it is full.
+    let is_in_memory = platform::is_in_memory(file);
+    let write = |bytes: &[u8], at: usize| {
+        if is_in_memory {
+            file.write_all_at(bytes, at as u64)
+        } else {
+            write_with_holes(file, bytes, at as u64)
+        }
+    };
+    frame.write(write)?;
 
     let mut memory = vec![0; split.range.len()];
     for (address, bytes) in &split.segments {
         memory[address - split.range.start..][..bytes.len()].copy_from_slice(bytes);
     }
-    write_with_holes(file, &memory, frame.index.offset as u64)?;
+    write(&memory, frame.index.offset)?;
 
     let json = serde_json::to_vec(&frame.index)?;
     let len = u32::try_from(json.len())?.to_le_bytes();

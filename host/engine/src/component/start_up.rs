@@ -1,6 +1,6 @@
 //! Keeps the memory that the start-up of a component has left.
 //!
-//! That memory contains secrets, so it reaches neither a compiler nor a disk. An [`Image`] holds only the pages that differ from the
+//! That memory contains secrets, so it reaches neither a compiler nor a disk. An [`Image`] usually holds only the pages that differ from the
 //! component's [memory module](super::memory_module). A load applies them to a copy of that module, in a sealed file without a name.
 //! This module must not know how a start-up runs.
 
@@ -22,6 +22,8 @@ use crate::engine::Engine;
 
 /// The unit in which changes are kept, in bytes.
 const CHANGE_LEN: usize = 4 << 10;
+/// An image with more changes is kept as a whole, because a load would hold them twice. Few such images fit into a host.
+const CHANGES_LEN_MAX: usize = 16 << 20;
 
 /// The export that runs the start-up of a component. Its type is `func()`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,10 +103,18 @@ pub struct Image {
     /// The name of the module whose memory was changed.
     component: Digest,
     frame: Frame,
-    /// The address of each change, in ascending order.
-    addresses: Box<[usize]>,
-    changes: Box<[u8]>,
+    contents: Contents,
     handles: Vec<Handle>,
+}
+
+enum Contents {
+    Changes {
+        /// The address of each change, in ascending order.
+        addresses: Box<[usize]>,
+        bytes: Box<[u8]>,
+    },
+    /// The sealed file of the module.
+    Whole(File),
 }
 
 impl Image {
@@ -128,27 +138,48 @@ impl Image {
             &parts.index,
             state.memory.len,
         );
-        let changed = changes(&parts, &state.memory).map_err(|error| ImageError::Host(error.into()))?;
-        let (addresses, changes): (Vec<usize>, Vec<&[u8]>) = changed.into_iter().unzip();
+        let frame = frame.map_err(ImageError::Host)?;
+        let changes = changes(&parts, &state.memory).map_err(|error| ImageError::Host(error.into()))?;
+
+        let is_large = changes.len() * CHANGE_LEN > CHANGES_LEN_MAX;
+        let whole = is_large
+            .then(|| sealed(&frame, &parts, changes.iter().copied()).ok())
+            .flatten();
+        let contents = match whole.filter(|file| map(&parts, file).is_ok()) {
+            Some(file) => Contents::Whole(file),
+            None => {
+                let (addresses, pieces): (Vec<usize>, Vec<&[u8]>) = changes.into_iter().unzip();
+                Contents::Changes {
+                    addresses: addresses.into(),
+                    bytes: pieces.concat().into(),
+                }
+            }
+        };
 
         Ok(Self {
             component,
-            frame: frame.map_err(ImageError::Host)?,
-            changes: changes.concat().into(),
-            addresses: addresses.into(),
+            frame,
+            contents,
             handles: state.handles,
         })
     }
 
-    /// The bytes that it occupies while it is not loaded.
+    /// The most bytes that it occupies while it is not loaded.
     pub fn unloaded_len(&self) -> u64 {
         let around: usize = self.frame.around.iter().map(|bytes| bytes.len()).sum();
-        (self.changes.len() + size_of_val(&*self.addresses) + around) as u64
+        let contents = match &self.contents {
+            Contents::Changes { addresses, bytes } => size_of_val(&**addresses) + bytes.len(),
+            Contents::Whole(_) => self.frame.len(),
+        };
+        (around + contents) as u64
     }
 
     /// The most bytes that it occupies while it is loaded.
     pub fn loaded_len(&self) -> u64 {
-        self.unloaded_len() + self.frame.len() as u64
+        match self.contents {
+            Contents::Changes { .. } => self.unloaded_len() + self.frame.len() as u64,
+            Contents::Whole(_) => self.unloaded_len(),
+        }
     }
 
     /// Loads the component in this state. This blocks for about a millisecond per megabyte of memory.
@@ -167,48 +198,68 @@ impl Image {
     }
 
     fn module(&self, parts: &Parts) -> wasmtime::Result<Module> {
-        let engine = parts.template.engine();
-        let fill = |file: &File| {
-            file.set_len(self.frame.len() as u64)?;
-            self.write(parts, |bytes, at| write_with_holes(file, bytes, at as u64))
+        let changes = match &self.contents {
+            Contents::Changes { addresses, bytes } => addresses.iter().copied().zip(bytes.chunks(CHANGE_LEN)),
+            Contents::Whole(file) => return map(parts, file),
         };
-
-        // SAFETY: both functions require the output of wasmtime's compiler, and `deserialize_file` requires a file that does not change.
-        // This process has compiled the frame, or has read it from a file that it had verified with the host's key. Everything else is the
-        // initial memory, which wasmtime never interprets. The file is sealed against writes.
-        unsafe {
-            if let Ok(file) = platform::sealed_memory_file(fill)
-                && let Ok(module) = Module::deserialize_file(engine, platform::path_of_open_file(&file))
-            {
-                return Ok(module);
-            }
-
-            // Some systems cannot map code from a file in memory.
-            let mut code = vec![0; self.frame.len()];
-            self.write(parts, |bytes, at| {
-                code[at..][..bytes.len()].copy_from_slice(bytes);
-                Ok(())
-            })?;
-            Module::deserialize(engine, code)
+        if let Ok(file) = sealed(&self.frame, parts, changes.clone())
+            && let Ok(module) = map(parts, &file)
+        {
+            return Ok(module);
         }
+
+        // Some systems cannot map code from a file in memory.
+        let mut code = vec![0; self.frame.len()];
+        assemble(&self.frame, parts, changes, |bytes, at| {
+            code[at..][..bytes.len()].copy_from_slice(bytes);
+            Ok(())
+        })?;
+        // SAFETY: as in `map`, for the same bytes.
+        unsafe { Module::deserialize(parts.template.engine(), code) }
     }
+}
 
-    /// Passes all parts of the machine code to `write`, with their positions.
-    fn write(&self, parts: &Parts, mut write: impl FnMut(&[u8], usize) -> io::Result<()>) -> io::Result<()> {
-        self.frame.write(&mut write)?;
+/// Maps a file of [`sealed`].
+fn map(parts: &Parts, file: &File) -> wasmtime::Result<Module> {
+    // SAFETY: `deserialize_file` requires the output of wasmtime's compiler, in a file that does not change. This process has compiled the
+    // frame, or has read it from a file that it had verified with the host's key. Everything else is the initial memory, which wasmtime
+    // never interprets. The file is sealed against writes.
+    unsafe { Module::deserialize_file(parts.template.engine(), platform::path_of_open_file(file)) }
+}
 
-        let mut changes = std::iter::zip(&self.addresses, self.changes.chunks(CHANGE_LEN)).peekable();
-        let mut page = vec![0; PAGE_LEN as usize];
-        for start in self.frame.index.range.clone().step_by(page.len()) {
-            parts.index.read_memory(&parts.file, start, &mut page)?;
-            while let Some((address, change)) = changes.next_if(|(address, _)| **address < start + page.len())
-            {
-                page[address - start..][..CHANGE_LEN].copy_from_slice(change);
-            }
-            write(&page, self.frame.index.offset + start)?;
+/// Returns a file in memory with the module that [`assemble`] makes.
+fn sealed<'c>(
+    frame: &Frame,
+    parts: &Parts,
+    changes: impl Iterator<Item = (usize, &'c [u8])>,
+) -> io::Result<File> {
+    platform::sealed_memory_file(|file| {
+        file.set_len(frame.len() as u64)?;
+        assemble(frame, parts, changes, |bytes, at| {
+            write_with_holes(file, bytes, at as u64)
+        })
+    })
+}
+
+/// Makes the machine code of a module from `frame`, the initial memory and `changes`. Passes its pieces to `write`, with their positions.
+fn assemble<'c>(
+    frame: &Frame,
+    parts: &Parts,
+    changes: impl Iterator<Item = (usize, &'c [u8])>,
+    mut write: impl FnMut(&[u8], usize) -> io::Result<()>,
+) -> io::Result<()> {
+    frame.write(&mut write)?;
+
+    let mut changes = changes.peekable();
+    let mut page = vec![0; PAGE_LEN as usize];
+    for start in frame.index.range.clone().step_by(page.len()) {
+        parts.index.read_memory(&parts.file, start, &mut page)?;
+        while let Some((address, change)) = changes.next_if(|(address, _)| *address < start + page.len()) {
+            page[address - start..][..CHANGE_LEN].copy_from_slice(change);
         }
-        Ok(())
+        write(&page, frame.index.offset + start)?;
     }
+    Ok(())
 }
 
 /// Returns the pieces of `memory` that differ from the initial memory, with their addresses.

@@ -67,6 +67,13 @@ pub fn path_of_open_file(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
+/// Whether `file` is on a tmpfs.
+pub fn is_in_memory(file: &File) -> bool {
+    const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+
+    rustix::fs::fstatfs(file).is_ok_and(|system| system.f_type == TMPFS_MAGIC)
+}
+
 /// Returns a file that has no name, exists only in memory, and cannot change after `fill` has written it. Its holes take no memory.
 ///
 /// # Errors

@@ -50,6 +50,10 @@ pub fn path_of_open_file(file: &File) -> PathBuf {
     format!("/dev/fd/{}", file.as_raw_fd()).into()
 }
 
+pub fn is_in_memory(_file: &File) -> bool {
+    false
+}
+
 pub fn sealed_memory_file(_fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }

@@ -56,6 +56,8 @@ pub(super) struct Preparations {
     /// The number of components that wait to be compiled in the background.
     backlog: AtomicUsize,
     has_ended_backlog: AtomicBool,
+    /// Each push holds a clone, because it may wait for a template that is being compiled in the background.
+    pub(super) pushes: Arc<()>,
 }
 
 impl Components {
@@ -161,9 +163,9 @@ impl Components {
         traced_as(step, work, String::clone).await
     }
 
-    /// Whether a deploy or the reconciler waits for a preparation.
+    /// Whether a push, a deploy or the reconciler waits for a compilation.
     pub fn is_preparing(&self) -> bool {
-        !self.preparations.running.lock().is_empty()
+        Arc::strong_count(&self.preparations.pushes) > 1 || !self.preparations.running.lock().is_empty()
     }
 
     /// Reports how many components remain to be prepared in the background.

@@ -136,7 +136,7 @@ async fn patch_needs_a_base_that_the_sender_may_read_and_a_result_with_the_diges
 }
 
 #[tokio::test]
-async fn compilation_outlasts_the_push_that_has_started_it() {
+async fn compilation_outlasts_its_push_and_a_repeated_push_waits_without_delaying_others() {
     let first = Weft::start(&[HELLO], &[]);
     let cache = tempfile::tempdir().unwrap();
     let stalled = StalledCompiler::of(cache.path(), first.data.path());
@@ -144,22 +144,34 @@ async fn compilation_outlasts_the_push_that_has_started_it() {
     let weft = Weft::up(&[], &[], &env, tempfile::tempdir().unwrap().into());
 
     let mut push = command();
-    let push = Process::start(
-        push.arg("push")
-            .arg(guest(HELLO))
-            .arg("--data")
-            .arg(weft.data.path()),
-    );
+    push.arg("push")
+        .arg(guest(HELLO))
+        .arg("--data")
+        .arg(weft.data.path());
+    let interrupted = Process::start(&mut push);
     weft.wait_for_log("another host is compiling this component")
         .await;
-    drop(push);
-    assert_eq!(weft.metric("weft_artifact_kept").await, Some(0.0));
+    drop(interrupted);
+
+    let mut repeated = [(); 2].map(|()| Process::start(&mut push));
+    let other = AppFile::new("");
+    let other = other
+        .beside("other.wasm", wat::parse_str("(component)").unwrap())
+        .display()
+        .to_string();
+    for _ in 0..3 {
+        weft.cli(&["push", &other]).await;
+        weft.cli(&["artifacts", "gc"]).await;
+    }
+    assert!(!repeated.iter_mut().any(Process::is_over));
 
     drop(stalled);
-    eventually("the component is stored", async || {
-        weft.metric("weft_artifact_kept").await == Some(1.0)
-    })
-    .await;
+    for push in &mut repeated {
+        eventually("the repeated push has ended", async || push.is_over()).await;
+        assert!(push.status().unwrap().success());
+    }
+    // A second attempt to compile would have waited for the lock too.
+    assert_eq!(weft.log().matches("another host is compiling").count(), 1);
 }
 
 mod slow {

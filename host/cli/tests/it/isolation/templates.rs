@@ -283,6 +283,38 @@ mod kernel {
     use crate::isolation::container::in_container;
 
     #[tokio::test]
+    async fn app_starts_on_a_full_data_folder_in_memory() {
+        weft_servers::require("namespaces");
+        let data = tempfile::tempdir().unwrap();
+        let inner = data.path().join("aot");
+        fs::create_dir(&inner).unwrap();
+        let plain = crate::support::command();
+
+        let mut command = std::process::Command::new("unshare");
+        let script = r#"mount -t tmpfs -o size=32m none "$0" && exec "$@""#;
+        command
+            .args(["--map-root-user", "--mount", "sh", "-c", script])
+            .arg(&inner);
+        command.arg(plain.get_program()).arg("up");
+        command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let weft = Weft::spawn(command, data.into());
+
+        // A pushed component has not run yet, so nothing has touched its memory.
+        let tenant = Tenant::new(1, 30, 0);
+        let file = AppFile::new("");
+        weft.cli(&[
+            "push",
+            file.beside("a.wasm", tenant.component()).to_str().unwrap(),
+        ])
+        .await;
+        let filler = format!("/proc/{}/root{}/filler", weft.id(), inner.display());
+        fs::write(filler, vec![1; 32 << 20]).unwrap_err();
+
+        tenant.deploy(&weft).await;
+        tenant.probe(&weft, Then::Return).await;
+    }
+
+    #[tokio::test]
     async fn images_are_unloaded_before_they_are_dropped_and_never_wait_for_a_compiler() {
         const BUDGET: u64 = 64 << 20;
         let mut command = in_container(8 * BUDGET);
@@ -304,11 +336,15 @@ mod kernel {
         call_in_turn(&small).await;
         assert_eq!(weft.metric(SAVED).await, Some(6.0));
 
-        // The changes of these alone exceed the budget.
+        // Three of these fit, because no image holds that many changes twice.
         let large = [7, 8, 9, 10].map(|number| Tenant::new(number, 1, 320));
-        for tenant in large {
+        for tenant in &large[..3] {
             tenant.deploy(&weft).await;
         }
+        call_in_turn(&large[..3]).await;
+        assert_eq!(weft.metric(SAVED).await, Some(9.0));
+
+        large[3].deploy(&weft).await;
         call_in_turn(&large).await;
         assert!(weft.metric(SAVED).await > Some(10.0));
         assert_eq!(weft.metric(COMPILED).await, compiled);

@@ -79,10 +79,12 @@ pub(super) fn trim_beside(
         return;
     };
 
-    // After an upgrade, a component has code for several engines. Only the code that was used last is needed.
+    // After an upgrade, a component has code for several engines. Only the code for the running engine, or else the newest, is needed.
     let mut names: HashSet<OsString> = deployed.into_iter().map(|key| file_name(key).into()).collect();
     let newest_first = code.iter().rev().map(|file| &file.path);
-    let needed = newest_first.filter(|path| path.file_name().is_some_and(|name| names.remove(name)));
+    let is_current = |path: &&PathBuf| path.parent() == keep.parent();
+    let preferred = newest_first.clone().filter(is_current).chain(newest_first);
+    let needed = preferred.filter(|path| path.file_name().is_some_and(|name| names.remove(name)));
     let needed: HashSet<PathBuf> = needed.cloned().collect();
     code.retain(|file| !needed.contains(&file.path));
     if total(&code) <= bytes_max {
@@ -149,7 +151,7 @@ mod tests {
     fn deployed_code_of_the_current_engine_stays_and_takes_no_room_from_other_code() {
         let dir = tempfile::tempdir().unwrap();
         let name = file_name(Digest::of(b"deployed"));
-        let before_upgrade = write(dir.path(), &format!("old-engine/{name}"), 100, 9);
+        let before_upgrade = write(dir.path(), &format!("old-engine/{name}"), 100, 7);
         let deployed = write(dir.path(), &format!("engine/{name}"), 1_000, 8);
         let other = write(dir.path(), "engine/b.cwasm", 100, 2);
         let new = write(dir.path(), "engine/a.cwasm", 100, 1);

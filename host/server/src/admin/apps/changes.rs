@@ -180,6 +180,10 @@ async fn push(
             }
         }
     };
+
+    // The first push of this component may still have a turn. A repeated push must not take the turn of other clients while it waits.
+    let components = admin.services.deployer.components();
+    components.wait_for_compilation(digest).await;
     let turn = push_turn(admin).await?;
     let bytes = match body {
         Some(body) => body::read(body, artifact_len_max()).await.map_err(|problem| {
@@ -211,7 +215,6 @@ async fn push(
     let component = component
         .map_err(|error| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "component", error.to_string()))?;
 
-    let components = admin.services.deployer.components();
     if let Some(base) = base {
         components.note_base(digest, base);
     }
