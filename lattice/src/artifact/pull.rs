@@ -5,8 +5,8 @@
 //! has the artifact and replies is enough, whatever the others do, and a copy is only reported as damaged if all bytes
 //! came from it.
 //!
-//! If the store has the artifact that this one replaces, each host is first asked for a patch. Whatever is wrong with a patch, the same
-//! host is then asked for the whole artifact.
+//! If the store has the artifact that this one replaces, each host is first asked for a patch. If a patch cannot be used, the same
+//! host is asked for the whole artifact.
 
 use std::io;
 use std::sync::Arc;

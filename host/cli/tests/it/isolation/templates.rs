@@ -23,7 +23,7 @@ struct Tenant {
     grown: u32,
 }
 
-/// What an invocation does after it has checked its memory.
+/// The step that an invocation takes after it has checked its memory.
 #[derive(Debug, Clone, Copy)]
 enum Then {
     Return,
