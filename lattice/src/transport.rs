@@ -168,6 +168,11 @@ pub trait Transport: Send + Sync + 'static {
 
     /// The longest message that can be sent, in bytes.
     fn payload_len_max(&self) -> usize;
+
+    /// Whether a request can reach another region now, and yet lose its reply, because a server of this region restarts.
+    fn may_lose_far_replies(&self) -> bool {
+        false
+    }
 }
 
 pub(crate) fn check_len(subject: &Subject, payload: &Bytes, len_max: usize) -> Result<(), TransportError> {

@@ -183,6 +183,12 @@ impl Connection {
         !server.jetstream || self.0.api_prefix.is_some() && self.0.api_prefix != own_prefix
     }
 
+    /// Whether JetStream runs in another region, whose replies can get lost now.
+    pub(crate) fn may_lose_replies(&self) -> bool {
+        let client = &self.0.client;
+        client.may_lose_far_replies() && !client.current().server_info().jetstream
+    }
+
     /// Whether the server belongs to a cluster, or has gateways.
     pub(crate) fn is_clustered(&self) -> bool {
         self.0.client.current().server_info().cluster.is_some()

@@ -3,8 +3,10 @@
 //! This crate adds what async-nats lacks: credentials that are read for each connection or taken from a URL (`login.rs`),
 //! certificates of servers that are known only by address (`connect.rs`), the choice of a server that responds
 //! (`reconnect.rs`), and the move away from a server in lame duck mode (`failover.rs`, `subscriber.rs`). It also probes
-//! single servers (`probe.rs`), and lets users prove their names (`user.rs`). It must not know what is sent.
+//! single servers (`probe.rs`), notices that one is about to stop (`cluster.rs`), and lets users prove their names (`user.rs`). It must
+//! not know what is sent.
 
+mod cluster;
 mod connect;
 mod failover;
 mod login;
@@ -20,6 +22,7 @@ use async_nats::{Event, ServerAddr, SubscribeError};
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::cluster::Cluster;
 pub use self::connect::{ConnectError, Connection, CurrentServers, Settings, Tls, Unsent};
 use self::connect::{Connector, OnEvent};
 pub use self::login::{Auth, split_url};
@@ -39,6 +42,7 @@ struct Shared {
     current: ArcSwap<Connection>,
     /// Locked while a subscription is made, and while all of them are repeated on another connection.
     subscriptions: Mutex<Subscriptions>,
+    cluster: parking_lot::Mutex<Cluster>,
 }
 
 impl Client {
@@ -54,6 +58,7 @@ impl Client {
         let connection = connector.connect_first().await?;
         connection.open();
         let shared = Arc::new(Shared {
+            cluster: Cluster::of(connection.server_info()).into(),
             current: ArcSwap::from_pointee(connection),
             subscriptions: Mutex::default(),
         });
@@ -72,6 +77,12 @@ impl Client {
     /// Whether the client believes that it is connected. A silent network failure is noticed only after a delay.
     pub fn is_connected(&self) -> bool {
         self.shared.current.load().is_connected()
+    }
+
+    /// Whether replies from other clusters can get lost now, because a server of this cluster is stopping or has just stopped.
+    pub fn may_lose_far_replies(&self) -> bool {
+        let mut cluster = self.shared.cluster.lock();
+        cluster.is_unsettled(self.shared.current.load().server_info())
     }
 
     /// The most bytes in a message, including its headers.

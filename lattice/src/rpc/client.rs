@@ -399,11 +399,19 @@ impl Client {
         stream: Option<&Binder>,
         others: Option<Others<'_>>,
     ) -> Result<Returned, (Failure, Next)> {
+        let shared = &self.0.shared;
+        if row.ring == Ring::Far && shared.transport.may_lose_far_replies() {
+            let left = pending.deadline.saturating_duration_since(Instant::now());
+            let answering = Box::pin(upkeep::until_answering(shared, &row.peer, GATEWAY_PAUSE));
+            // Without an answer, the call is sent nevertheless, and fails like any call to a silent host.
+            let _ = tokio::time::timeout(GATEWAY_GAP_MAX.min(left / 2), answering).await;
+        }
+
         let first = self.send(row, pending, stream, others, None).await;
         let Err((_, Next::Same(stamp))) = first else {
             return first;
         };
-        self.0.shared.counters.resent.fetch_add(1, Relaxed);
+        shared.counters.resent.fetch_add(1, Relaxed);
         // Pass the timestamp from this reply explicitly. Another call may have taken the timestamp stored in the peer,
         // and the callee would drop a resend without an echo as a duplicate.
         match self.send(row, pending, stream, others, Some(stamp)).await {

@@ -89,6 +89,21 @@ pub(super) async fn until_silent(shared: &Shared, peer: &Peer, deadline: Instant
     }
 }
 
+/// Probes the host after each `pause`, until any probe gets an answer from it or from NATS. An earlier probe may only be slow.
+pub(super) async fn until_answering(shared: &Shared, peer: &Peer, pause: Duration) {
+    let Some(control) = &peer.control else { return };
+    let mut probes = FuturesUnordered::new();
+    loop {
+        let request = Control::default().encode();
+        probes.push(shared.transport.request(control, request, ASK_TIMEOUT));
+
+        match tokio::time::timeout(pause, probes.next()).await {
+            Err(_) | Ok(Some(Err(TransportError::Timeout { .. }))) => {}
+            Ok(_) => return,
+        }
+    }
+}
+
 pub(super) async fn run(shared: Arc<Shared>, mut cancels: mpsc::Receiver<(Arc<Peer>, InvocationId)>) {
     let mut in_flight = FuturesUnordered::new();
     let mut check = tokio::time::interval(CHECK_INTERVAL);

@@ -575,4 +575,8 @@ impl Transport for NatsTransport {
     fn payload_len_max(&self) -> usize {
         self.0.sender.client.payload_max()
     }
+
+    fn may_lose_far_replies(&self) -> bool {
+        self.0.sender.client.may_lose_far_replies()
+    }
 }

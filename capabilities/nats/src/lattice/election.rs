@@ -2,6 +2,7 @@
 //!
 //! Only the leader subscribes to the subjects of a stream, so a write that finds no responders has not started. A write without any
 //! reply may have been stored, and is never repeated. Followers ignore requests to the API, so a read is repeated after a silence.
+//! While replies can get lost between regions, a write therefore waits until its leader has answered a read.
 
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ const REPEATABLE: [&str; 7] = [
 ];
 /// The other requests of the API that the leader of JetStream itself handles.
 const OF_METADATA: [&str; 3] = ["STREAM.CREATE", "STREAM.UPDATE", "STREAM.DELETE"];
+/// The requests of the API that delete messages. The name of the stream follows.
+const DELETIONS: [&str; 2] = [".STREAM.PURGE.", ".STREAM.MSG.DELETE."];
 
 type Reply = Result<Message, RequestError>;
 
@@ -70,6 +73,8 @@ async fn request_patiently(
         reply_wait += ELECTION_WAIT;
         // The same leader answers this question, so the change is sent when that leader exists.
         lacks_stream(connection, "weft-none", until).await?;
+    } else if connection.may_lose_replies() {
+        until_leader_answers(connection, &subject, until).await?;
     }
 
     loop {
@@ -110,16 +115,60 @@ async fn read(connection: &Connection, subject: String, payload: Bytes, until: I
     Err(RequestError::NoLeader)
 }
 
+/// Waits for a reply from the leader of the stream that a write or a request to the API changes.
+async fn until_leader_answers(
+    connection: &Connection,
+    subject: &str,
+    until: Instant,
+) -> Result<(), RequestError> {
+    let stream = match subject.strip_prefix(API) {
+        Some(request) => DELETIONS
+            .iter()
+            .find_map(|verb| request.strip_prefix(verb))
+            .map(str::to_owned),
+        None => streams_with(connection, subject, until)
+            .await?
+            .and_then(|mut names| names.pop()),
+    };
+
+    if let Some(stream) = stream {
+        read(
+            connection,
+            format!("{API}.STREAM.INFO.{stream}"),
+            Bytes::new(),
+            until,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
 /// Whether JetStream says that no stream has `subject`.
 async fn lacks_stream(connection: &Connection, subject: &str, until: Instant) -> Result<bool, RequestError> {
+    let names = streams_with(connection, subject, until).await?;
+    Ok(names.is_some_and(|names| names.is_empty()))
+}
+
+/// The names of the streams that have `subject`, unless JetStream refuses to tell.
+async fn streams_with(
+    connection: &Connection,
+    subject: &str,
+    until: Instant,
+) -> Result<Option<Vec<String>>, RequestError> {
     #[derive(Deserialize)]
     struct Names {
-        total: usize,
+        #[serde(deserialize_with = "Option::deserialize")]
+        streams: Option<Vec<String>>,
     }
+
     let question = serde_json::json!({ "subject": subject }).to_string();
     let reply = read(connection, format!("{API}.STREAM.NAMES"), question.into(), until).await?;
-    Ok(jetstream::refusal(&reply.payload).is_none()
-        && matches!(jetstream::read(&reply.payload), Ok(Names { total: 0 })))
+    if jetstream::refusal(&reply.payload).is_some() {
+        return Ok(None);
+    }
+
+    let names = jetstream::read::<Names>(&reply.payload).ok();
+    Ok(names.map(|names| names.streams.unwrap_or_default()))
 }
 
 fn has_not_started(reply: &Reply) -> bool {

@@ -37,6 +37,22 @@ async fn leave(server: &Nats, moving: &Client, peer: &Client) {
 }
 
 #[tokio::test]
+async fn far_replies_are_in_doubt_for_a_while_after_any_server_has_left() {
+    let servers: [Nats; 2] = Nats::start_cluster("");
+    let (moving, _) = connect(settings(&servers[0].url())).await;
+    let (staying, _) = connect(settings(&servers[1].url())).await;
+    let in_doubt = || [&moving, &staying].map(Client::may_lose_far_replies);
+    assert_eq!(in_doubt(), [false; 2]);
+
+    leave(&servers[0], &moving, &staying).await;
+    assert_eq!(in_doubt(), [true; 2]);
+
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(45)).await;
+    assert_eq!(in_doubt(), [false; 2]);
+}
+
+#[tokio::test]
 async fn late_copy_on_the_new_connection_is_skipped_whenever_it_is_read() {
     let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
     let line = Proxy::to(second.port());

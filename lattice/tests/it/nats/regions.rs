@@ -119,6 +119,34 @@ mod slow {
     use super::*;
 
     #[tokio::test]
+    async fn no_call_loses_its_reply_just_after_a_server_of_its_region_has_stopped() {
+        let mut world = World::start().await;
+        let callee = member(world.west.join(0, "w1").await, "w1", "west", "a").await;
+
+        // The callee's server has a gateway to one of the two servers, and then to the one that has kept running.
+        for (stopping, staying) in [(0, 1), (1, 0)] {
+            let name = format!("e{staying}");
+            let caller = member(world.east.join(staying, &name).await, &name, "east", "a").await;
+            caller.host.until_answered_by(&callee.host).await;
+            let targets = caller.host.targets(&[&callee.host]);
+
+            let server = &mut world.east.servers[stopping].nats;
+            server.enter_lame_duck_mode();
+            eventually("the server has stopped", async || server.is_over()).await;
+            caller.host.call(&targets, "echo", "x", LONG).await.unwrap();
+
+            server.restart();
+            let route = format!("\"remote_name\": \"east{staying}\"");
+            world.east.servers[stopping]
+                .wait_for_monitoring("/routez", &route)
+                .await;
+            world.east.servers[stopping]
+                .wait_for_monitoring("/gatewayz", "\"west\": {")
+                .await;
+        }
+    }
+
+    #[tokio::test]
     async fn calls_stay_in_their_region_until_it_has_no_host() {
         let world = World::start().await;
         let proxy = Proxy::to(world.west.servers[1].port);

@@ -342,7 +342,7 @@ fn sql(stage: &mut Stage, statements: &str) -> anyhow::Result<()> {
 
 /// Gives a host a low priority on one processor, which other processes keep busy.
 fn starve_host(stage: &mut Stage) -> anyhow::Result<()> {
-    const STARVE: &str = r#"taskset -acp 0 "$0" && renice -n 7 -p $(ls "/proc/$0/task")"#;
+    const STARVE: &str = r#"taskset -acp 0 "$0" && renice -n 15 -p $(ls "/proc/$0/task")"#;
     let host = stage.shop.host("h3")?.id().to_string();
     sh::read(
         Duration::from_secs(10),

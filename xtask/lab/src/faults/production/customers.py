@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from typing import NamedTuple
 
 SHOP = "shop.example.com"
 NOTES = "notes.internal"
@@ -34,6 +35,18 @@ def write_note(address: str, key: str) -> tuple[int, str]:
     return send(address, NOTES, "PUT", f"/default/{key}", key)
 
 
+def has_note(address: str, key: str) -> bool:
+    return send(address, NOTES, "GET", f"/default/{key}") == (200, key)
+
+
+class FailedRequest(NamedTuple):
+    address: str
+    key: str
+    # These times are on the monotonic clock.
+    began: float
+    ended: float
+
+
 class Customers:
     def __init__(self) -> None:
         # The machines to which a load balancer would send requests.
@@ -43,8 +56,7 @@ class Customers:
         self.orders: list[str] = []
         self.notes: list[str] = []
         self.failures: list[str] = []
-        # When each failed request began and ended, on the monotonic clock.
-        self.failed_spans: list[tuple[float, float]] = []
+        self.failed_requests: list[FailedRequest] = []
         self.closed = threading.Event()
         self.threads: list[threading.Thread] = []
 
@@ -61,7 +73,7 @@ class Customers:
                 if 200 <= status < 300:
                     acknowledged.append(key)
                 else:
-                    self.failed_spans.append((began, time.monotonic()))
+                    self.failed_requests.append(FailedRequest(address, key, began, time.monotonic()))
                     self.failures.append(f"{time.strftime('%X')} {visit.__name__} at {address}: {status} {text}")
 
         self.threads.append(threading.Thread(target=repeat, daemon=True))
@@ -83,14 +95,11 @@ class Customers:
             thread.join()
 
     def lost_writes(self, address: str) -> list[str]:
-        def has_order(key: str) -> bool:
+        def has_order(address: str, key: str) -> bool:
             return '"paid"' in send(address, SHOP, "GET", f"/orders/{key}")[1]
-
-        def has_note(key: str) -> bool:
-            return send(address, NOTES, "GET", f"/default/{key}") == (200, key)
 
         # The customers may still add to these lists.
         checks = [(has_order, key) for key in list(self.orders)] + [(has_note, key) for key in list(self.notes)]
         with ThreadPoolExecutor(16) as pool:
-            found = pool.map(lambda check: check[0](check[1]), checks)
+            found = pool.map(lambda check: check[0](address, check[1]), checks)
             return [key for (_, key), is_found in zip(checks, found, strict=True) if not is_found]

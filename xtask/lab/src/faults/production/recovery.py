@@ -10,6 +10,7 @@ import sys
 import time
 from pathlib import Path
 
+from customers import FailedRequest, has_note
 from drill import ADDRESSES, BUCKET, Drill, perform, steps_of, surroundings
 from machines import Machine, wait_until
 
@@ -77,21 +78,29 @@ class Recovery(Drill):
     def upgrade(self) -> None:
         [(_, install), *_] = self.section("upgrading.md", "Upgrade a joined lattice")
         for name in [*self.servers, "laptop"]:
-            known = len(self.customers.failed_spans)
+            known = len(self.customers.failed_requests)
             self.take_step(self.machines[name], install)
             if self.has_second_region and name != "laptop":
-                self.excuse_started_calls(self.machines[name], self.customers.failed_spans[known:])
+                self.excuse_started_calls(name, self.customers.failed_requests[known:])
 
         hosts = self.machines["laptop"].run("weft get hosts")
         if "0.5.0" in hosts or "cordoned" in hosts:
             raise RuntimeError(f"the upgrade is incomplete:\n{hosts}")
 
-    def excuse_started_calls(self, machine: Machine, failed_spans: list[tuple[float, float]]) -> None:
-        """The manual states that a call between regions can time out if it is under way when a server stops."""
-        stopped = int(machine.run("systemctl show weft --value -p InactiveEnterTimestampMonotonic")) / 1e6
-        for began, ended in failed_spans:
-            if began < stopped < ended:
-                print(f"    That request began {stopped - began:.2f} s before {machine.name} had stopped.")
+    def excuse_started_calls(self, name: str, failed: list[FailedRequest]) -> None:
+        """The manual states that a call between regions can lose its reply if it is under way when a server stops.
+
+        A host of 0.5.0 also loses replies in the following second. Such a write counts as started only if it is stored.
+        """
+        stopped = int(self.machines[name].run("systemctl show weft --value -p InactiveEnterTimestampMonotonic")) / 1e6
+        released = [ADDRESSES[other] for other in self.servers[self.servers.index(name) + 1 :]]
+
+        for request in failed:
+            if request.began < stopped < request.ended:
+                print(f"    That request began {stopped - request.began:.2f} s before {name} had stopped.")
+                self.unexpected_failures -= 1
+            elif request.address in released and has_note(request.address, request.key):
+                print("    That write is stored, and a host of 0.5.0 has lost its reply.")
                 self.unexpected_failures -= 1
 
     def lose(self, names: list[str]) -> list[str]:

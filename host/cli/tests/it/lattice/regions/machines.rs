@@ -300,4 +300,30 @@ mod slow {
     async fn no_write_is_lost_with_one_machine() {
         lose_in_turn(0..1).await;
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_write_loses_its_reply_just_after_a_server_of_its_region_has_stopped() {
+        let mut lattice = Secured::start(&["eu", "eu", "eu", "us", "us"], "us=h0");
+        deploy(&lattice).await;
+        let host = &lattice.hosts[0];
+
+        // Each server in `eu` has a gateway to one of the two servers, and then to the one that has kept running.
+        for server in &mut lattice.servers[3..] {
+            server.enter_lame_duck_mode();
+            eventually("the server has stopped", async || server.is_over()).await;
+            tokio::join!(
+                ok(host, "PUT", "/a/default/k", "v"),
+                ok(host, "PUT", OBJECT, "v"),
+                ok(host, "POST", "/a/bus/publish/orders.1", "v"),
+            );
+
+            server.restart();
+            eventually("the server has joined its cluster", async || {
+                let log = server.log();
+                let last_run = log.rsplit("Starting nats-server").next().unwrap();
+                last_run.contains("Route connection created") && last_run.contains("registered")
+            })
+            .await;
+        }
+    }
 }
