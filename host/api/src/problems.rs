@@ -282,6 +282,7 @@ pub fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
 fn rank(problem: &LatticeProblem, evidence: &Evidence) -> (ProblemKind, bool) {
     match problem.kind {
         ProblemKind::Condition => (ProblemKind::Release, true),
+        ProblemKind::Slow if !problem.hosts.is_empty() => (ProblemKind::SlowHost, true),
         ProblemKind::Disk if !hosts::has_full_disk(evidence, &problem.hosts) => (ProblemKind::Messages, true),
         ProblemKind::Server | ProblemKind::Failing | ProblemKind::Route if !problem.needs_person => {
             (ProblemKind::Messages, true)

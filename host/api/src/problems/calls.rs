@@ -84,6 +84,10 @@ pub(super) fn failing_providers(evidence: &Evidence) -> BTreeMap<&str, &StatsRow
     )
 }
 
+pub(super) fn slow_providers(evidence: &Evidence) -> BTreeMap<&str, &StatsRow> {
+    find(evidence, |stats| &stats.providers, |row, _| is_slow(row))
+}
+
 /// The endpoint of `actor` that fails most, preferring those that nothing else explains. An actor's other endpoints may hide it in their number.
 pub(super) fn worst_endpoint<'s>(actor: &str, stats: &'s Stats) -> Option<&'s StatsRow> {
     let ratio = |row: &StatsRow| Share::of_errors(row).ratio();
@@ -153,7 +157,7 @@ fn find(
 
 fn of_providers(evidence: &Evidence) -> Vec<LatticeProblem> {
     let failing = failing_providers(evidence);
-    let slow = find(evidence, |stats| &stats.providers, |row, _| is_slow(row));
+    let slow = slow_providers(evidence);
     let conditions = evidence.conditions.conditions.iter();
     let unavailable = conditions.filter(|condition| condition.kind.is_of_provider());
     let unavailable: BTreeSet<_> = unavailable.map(|condition| &condition.object).collect();

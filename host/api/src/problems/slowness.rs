@@ -1,7 +1,10 @@
-//! Finds outside servers and hosts that are much slower than usual. A median ignores a few slow calls.
+//! Finds outside servers and hosts that are much slower than usual, and narrows down why a provider is slow. A median ignores a few slow
+//! calls.
+
+use weft_compose::Capability;
 
 use super::shares::{counterpart, mean_ms};
-use super::{Evidence, LatticeProblem, ProblemKind, app_of, short};
+use super::{Evidence, LatticeProblem, ProblemKind, app_of, calls, short};
 use crate::StatsRow;
 
 /// A median counts only if it has this many calls.
@@ -21,14 +24,21 @@ pub(super) fn slow_servers(evidence: &Evidence) -> impl Iterator<Item = &StatsRo
     servers.filter(|server| has_median_of(server, SLOW_MS) && evidence.is_deployed(&server.name))
 }
 
-/// The slow host with the highest median, if there is another host to compare it with.
+/// The slow host with the highest median, if there is another host to compare it with. While a provider is slow, any host can be the cause.
 pub(super) fn slowest_host(evidence: &Evidence) -> Option<&StatsRow> {
     let hosts = &evidence.windows[0].hosts;
-    let slow = hosts
+    let is_slow = |host: &StatsRow| has_median_of(host, SLOW_HOST_MS);
+    let has_slow_provider = !calls::slow_providers(evidence).is_empty();
+
+    let suspects = hosts
         .iter()
-        .filter(|host| hosts.len() > 1 && has_median_of(host, SLOW_HOST_MS));
+        .filter(|host| hosts.len() > 1 && (has_slow_provider || is_slow(host)));
     // The mean tells apart the medians in one bucket.
-    slow.max_by(|a, b| mean_ms(a).total_cmp(&mean_ms(b)))
+    suspects.max_by(|a, b| {
+        is_slow(a)
+            .cmp(&is_slow(b))
+            .then(mean_ms(a).total_cmp(&mean_ms(b)))
+    })
 }
 
 pub(super) fn add(evidence: &Evidence, all: &mut Vec<LatticeProblem>) {
@@ -40,6 +50,81 @@ pub(super) fn add(evidence: &Evidence, all: &mut Vec<LatticeProblem>) {
         all.extend(of_server(server, evidence).filter(|_| !is_known));
     }
     all.extend(of_host(evidence));
+
+    for problem in all.iter_mut().filter(|problem| problem.kind == ProblemKind::Slow) {
+        narrow_down(problem, evidence);
+    }
+}
+
+/// Names the only host on which a provider is slow, or else the statement that is much slower than the others.
+fn narrow_down(problem: &mut LatticeProblem, evidence: &Evidence) {
+    let statement = slowest_statement(&problem.object, evidence);
+    if let Some(statement) = statement {
+        problem.reason += &format!(
+            ". The slowest statement is `{}` of {}, which takes {:.0} ms on average",
+            statement.target.as_deref().unwrap_or_default(),
+            short(&statement.name),
+            mean_ms(statement)
+        );
+        problem.remedy = Some(
+            "that statement holds connections for which other calls may wait: look for an open transaction whose lock blocks it, \
+             and otherwise make it faster, lower the `concurrency` of its actor or queue, or raise the provider's `connections`; \
+             if all statements are slow in the database itself, check its server"
+                .to_owned(),
+        );
+    }
+
+    if let Some(host) = only_slow_host(&problem.object, evidence) {
+        problem.limit_to(host);
+        if statement.is_none() {
+            problem.remedy = Some(
+                "check the processors of that host's machine, and its network to the provider's server"
+                    .to_owned(),
+            );
+        }
+    }
+}
+
+fn only_slow_host<'e>(provider: &str, evidence: &'e Evidence) -> Option<&'e str> {
+    let here = evidence
+        .slowest_host
+        .providers
+        .iter()
+        .find(|row| row.name == provider)?;
+    let elsewhere_ms = mean_elsewhere_ms(here, &evidence.windows[0].providers)?;
+
+    // With a lower mean, not even one in twenty operations can be slow.
+    let is_confined = elsewhere_ms < SLOW_MS / 20.0 && mean_ms(here) >= 5.0 * elsewhere_ms;
+    let host = slowest_host(evidence).filter(|_| is_confined)?;
+    Some(&host.name)
+}
+
+/// The slowest statement of the actors that use `provider`, if it takes twice as long as the mean operation.
+fn slowest_statement<'e>(provider: &str, evidence: &'e Evidence) -> Option<&'e StatsRow> {
+    let minute = &evidence.windows[0];
+    let operations = minute.providers.iter().find(|row| row.name == provider)?;
+    let database = evidence
+        .providers
+        .iter()
+        .find(|known| known.name == provider && known.capability == Capability::Sql)?;
+
+    let statements = minute
+        .statements
+        .iter()
+        .filter(|row| database.linked_by.contains(&row.name));
+    let slowest = statements.max_by(|a, b| mean_ms(a).total_cmp(&mean_ms(b)))?;
+    (mean_ms(slowest) >= SLOW_MS.max(2.0 * mean_ms(operations))).then_some(slowest)
+}
+
+/// The mean time that the calls of `here` take on the other hosts, if those have enough calls.
+fn mean_elsewhere_ms(here: &StatsRow, of_all_hosts: &[StatsRow]) -> Option<f64> {
+    let everywhere = counterpart(here, of_all_hosts)?;
+    let calls = everywhere
+        .calls
+        .checked_sub(here.calls)
+        .filter(|calls| *calls >= CALLS_MIN)?;
+
+    Some((everywhere.total_ms - here.total_ms).max(0.0) / calls as f64)
 }
 
 fn of_server(server: &StatsRow, evidence: &Evidence) -> Option<LatticeProblem> {
@@ -64,19 +149,14 @@ fn of_server(server: &StatsRow, evidence: &Evidence) -> Option<LatticeProblem> {
 
 /// Hosts run different actors, so each actor is compared with itself on the other hosts. A far host is slow as usual.
 fn of_host(evidence: &Evidence) -> Option<LatticeProblem> {
-    let host = slowest_host(evidence)?;
+    let host = slowest_host(evidence).filter(|host| has_median_of(host, SLOW_HOST_MS))?;
     let usual = counterpart(host, &evidence.usual.hosts).filter(|usual| usual.calls >= CALLS_MIN)?;
     if host.p50_ms? < 3.0 * usual.p50_ms? {
         return None;
     }
 
     let (actor, elsewhere_ms) = evidence.slowest_host.actors.iter().find_map(|here| {
-        let everywhere = counterpart(here, &evidence.windows[0].actors)?;
-        let calls = everywhere
-            .calls
-            .checked_sub(here.calls)
-            .filter(|calls| *calls >= CALLS_MIN)?;
-        let elsewhere_ms = (everywhere.total_ms - here.total_ms).max(0.0) / calls as f64;
+        let elsewhere_ms = mean_elsewhere_ms(here, &evidence.windows[0].actors)?;
         has_median_of(here, SLOW_HOST_MS.max(5.0 * elsewhere_ms)).then_some((here, elsewhere_ms))
     })?;
 

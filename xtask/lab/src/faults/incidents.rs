@@ -94,7 +94,7 @@ fn open(project: &Project, programs: &Programs) -> anyhow::Result<Stage> {
     Ok(Stage {
         shop,
         payments,
-        hogs: Vec::new(),
+        starving: None,
     })
 }
 

@@ -228,6 +228,71 @@ fn a_host_is_slow_only_if_it_is_slower_than_usual_and_than_the_others() {
     }
 }
 
+/// A lattice whose database takes `mean_ms`, and at least a second for one in twenty operations.
+fn with_slow_database(mean_ms: f64) -> Evidence {
+    let database = json!({
+        "name": STORE, "revision": 1, "capability": "sql", "backend": "postgres", "config": {}, "linked_by": [API],
+        "allow_from": [], "open": true,
+    });
+    let mut evidence = shop(9_000);
+    evidence.providers = vec![serde_json::from_value(database).unwrap()];
+    evidence.windows[0].providers = vec![StatsRow {
+        calls: 1_200,
+        p95_ms: Some(1_000.0),
+        total_ms: 1_200.0 * mean_ms,
+        ..row(STORE, 0)
+    }];
+    evidence
+}
+
+#[test]
+fn a_provider_that_is_slow_on_one_host_names_it_and_follows_its_problem() {
+    use ProblemKind::{Slow, SlowHost};
+    for (host_ms, elsewhere_ms, kinds, hosts) in [
+        (20.0, 1.0, vec![Slow], vec!["h1"]),
+        (200.0, 1.0, vec![SlowHost, Slow], vec!["h1"]),
+        (20.0, 100.0, vec![Slow], vec![]),
+    ] {
+        let mut evidence = with_slow_database(f64::midpoint(200.0, elsewhere_ms));
+        evidence.usual.hosts = vec![taking(row("h1", 0), 10.0)];
+        evidence.windows[0].hosts = vec![taking(row("h1", 0), host_ms), taking(row("h2", 0), 10.0)];
+        let everywhere = StatsRow {
+            calls: 1_200,
+            ..row(API, 0)
+        };
+        evidence.windows[0].actors = vec![taking(everywhere, f64::midpoint(host_ms, 10.0))];
+        evidence.slowest_host.actors = vec![taking(row(API, 0), host_ms)];
+        evidence.slowest_host.providers = vec![taking(row(STORE, 0), 200.0)];
+
+        assert_eq!(Inquiry::of(&evidence).slowest_host.as_deref(), Some("h1"));
+        assert_eq!(kinds_of(&evidence), kinds);
+        assert_eq!(problems(&evidence).pop().unwrap().hosts, hosts);
+    }
+}
+
+#[test]
+fn a_slow_database_names_a_statement_only_if_it_is_slower_than_the_others() {
+    for (actor, statement_ms, is_named) in [
+        (API, 20_000.0, true),
+        (API, 600.0, false),
+        (PAGE, 20_000.0, false),
+    ] {
+        let mut evidence = with_slow_database(500.0);
+        evidence.windows[0].statements = vec![
+            taking(call(API, "select ?", 0), 400.0),
+            taking(call(actor, "select * from export", 0), statement_ms),
+        ];
+
+        let problem = only_problem(&evidence);
+        assert_eq!(
+            problem.reason.contains("`select * from export` of shop/api"),
+            is_named,
+            "{problem:?}"
+        );
+        assert_eq!(problem.remedy.unwrap().contains("`connections`"), is_named);
+    }
+}
+
 #[test]
 fn a_server_s_problem_quotes_the_typical_error_with_its_remedy() {
     let request = |class: &str| Span {

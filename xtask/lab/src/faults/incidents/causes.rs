@@ -22,8 +22,8 @@ const DATABASE: &str = "default/checkout/db";
 pub(super) struct Stage {
     pub(super) shop: Shop,
     pub(super) payments: Payments,
-    /// The processes that take the processor of a host.
-    pub(super) hogs: Vec<Process>,
+    /// The process that keeps pausing a host.
+    pub(super) starving: Option<Process>,
 }
 
 pub(super) type Step = fn(&mut Stage) -> anyhow::Result<()>;
@@ -99,10 +99,7 @@ pub(super) const INCIDENTS: [Incident; 22] = [
         object: "h3",
         alert: "WeftHostSlow",
         begin: starve_host,
-        end: |stage| {
-            stage.hogs.clear();
-            stage.shop.restart("h3")
-        },
+        end: resume_host,
         ..SLOWDOWN
     },
     Incident {
@@ -340,26 +337,26 @@ fn sql(stage: &mut Stage, statements: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives a host a low priority on one processor, which other processes keep busy.
+/// Lets a host run for only a tenth of the time, as a hypervisor does that serves other machines. A low priority would have another effect on
+/// each kernel.
 fn starve_host(stage: &mut Stage) -> anyhow::Result<()> {
-    const STARVE: &str = r#"taskset -acp 0 "$0" && renice -n 15 -p $(ls "/proc/$0/task")"#;
+    const STARVE: &str = r#"while kill -STOP "$0"; do sleep 0.06; kill -CONT "$0"; sleep 0.005; done"#;
     let host = stage.shop.host("h3")?.id().to_string();
+
+    stage.starving = Some(Process::start(Command::new("sh").args(["-c", STARVE, &host])));
+    Ok(())
+}
+
+fn resume_host(stage: &mut Stage) -> anyhow::Result<()> {
+    stage.starving = None;
+
+    let host = stage.shop.host("h3")?.id().to_string();
+    let mut resume = Command::new("sh");
     sh::read(
         Duration::from_secs(10),
-        Command::new("sh").args(["-c", STARVE, &host]),
-    )?;
-
-    for _ in 0..2 {
-        let mut hog = Command::new("taskset");
-        stage.hogs.push(Process::start(hog.args([
-            "-c",
-            "0",
-            "sh",
-            "-c",
-            "while :; do :; done",
-        ])));
-    }
-    Ok(())
+        resume.args(["-c", r#"kill -CONT "$0""#, &host]),
+    )
+    .map(drop)
 }
 
 /// Adds a host whose OTLP receiver rejects each export.
