@@ -350,7 +350,10 @@ fn of_failing(evidence: &Evidence, row: &StatsRow) -> LatticeProblem {
     }
 
     if let Some(history) = history {
-        errors::typical(&history.failures).inspect(|failure| errors::quote(failure, &mut problem));
+        if let Some(failure) = errors::typical(&history.failures) {
+            errors::quote(failure, &mut problem);
+            problem.remedy = errors::remedy_for_actor(failure).map(str::to_owned);
+        }
         problem.since = history.onset(Share::of_errors(row).ratio(), counted);
     }
     problem

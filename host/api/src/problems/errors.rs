@@ -6,6 +6,10 @@ use crate::Span;
 /// Only this many of the latest failures vote on the error, so that a new error soon replaces an old one.
 const COMPARED_MAX: usize = 10;
 
+/// The remedy for a database that is busy.
+pub(super) const WHEN_BUSY: &str = "waiting statements probably hold all connections of the provider: look for an open transaction whose lock \
+    blocks them, and then at the load of the database";
+
 fn attribute<'s>(span: &'s Span, key: &str) -> &'s str {
     span.attributes.get(key).map_or("", String::as_str)
 }
@@ -57,6 +61,31 @@ pub(super) fn remedy_for_server(failure: &Span) -> Option<&'static str> {
         status if status.starts_with('5') => "the server answers, so read its log or ask its operators",
         _ => return None,
     })
+}
+
+/// Whether the error of a provider has ended an invocation, and begins with `words`. The span has that error only as text.
+fn has_provider_error(invocation: &Span, words: &str) -> bool {
+    let cause = invocation.cause.as_deref().unwrap_or_default();
+    cause.starts_with("provider ") && cause.contains(&format!(": {words}"))
+}
+
+pub(super) fn found_database_busy(invocation: &Span) -> bool {
+    has_provider_error(invocation, "the database is busy")
+}
+
+/// The remedy for a failed invocation, if an error of its database has ended it for which the provider is not to blame.
+pub(super) fn remedy_for_actor(failure: &Span) -> Option<&'static str> {
+    if found_database_busy(failure) {
+        Some(
+            "look for long or conflicting transactions, and for slow statements that hold the provider's connections",
+        )
+    } else if has_provider_error(failure, "the statement can't be run") {
+        Some(
+            "the statement does not fit the schema: look for a change of the schema, or for a migration that is missing",
+        )
+    } else {
+        None
+    }
 }
 
 /// The remedy for a failed operation of a provider, by its SQLSTATE.

@@ -4,7 +4,7 @@
 use weft_compose::Capability;
 
 use super::shares::{counterpart, mean_ms};
-use super::{Evidence, LatticeProblem, ProblemKind, app_of, calls, short};
+use super::{Evidence, LatticeProblem, ProblemKind, app_of, calls, errors, short};
 use crate::StatsRow;
 
 /// A median counts only if it has this many calls.
@@ -56,8 +56,17 @@ pub(super) fn add(evidence: &Evidence, all: &mut Vec<LatticeProblem>) {
     }
 }
 
-/// Names the only host on which a provider is slow, or else the statement that is much slower than the others.
+/// Says whether a slow provider lacks connections, which statement is much slower than the others, and whether only one host is affected.
 fn narrow_down(problem: &mut LatticeProblem, evidence: &Evidence) {
+    let mut users = problem
+        .affects
+        .iter()
+        .filter_map(|actor| evidence.histories.get(actor));
+    if users.any(|history| errors::typical(&history.failures).is_some_and(errors::found_database_busy)) {
+        problem.reason += ". Calls fail, because the database is busy";
+        problem.remedy = Some(errors::WHEN_BUSY.to_owned());
+    }
+
     let statement = slowest_statement(&problem.object, evidence);
     if let Some(statement) = statement {
         problem.reason += &format!(

@@ -1,5 +1,7 @@
 //! The rules that compare the present with what was usual.
 
+use weft_capabilities::SqlError;
+
 use super::*;
 
 const APP: &str = "default/shop";
@@ -290,6 +292,31 @@ fn a_slow_database_names_a_statement_only_if_it_is_slower_than_the_others() {
             "{problem:?}"
         );
         assert_eq!(problem.remedy.unwrap().contains("`connections`"), is_named);
+    }
+}
+
+#[test]
+fn the_error_of_a_database_decides_the_remedies_of_its_actor_and_of_its_slow_provider() {
+    let unknown_column = SqlError::Syntax {
+        message: "no such column".to_owned(),
+    };
+    for (error, advice) in [
+        (SqlError::Busy, ["open transaction", "conflicting transactions"]),
+        (unknown_column, ["load and locks", "change of the schema"]),
+        (SqlError::Closed, ["load and locks", "weft get traces"]),
+    ] {
+        let mut evidence = with_slow_database(500.0);
+        evidence.windows[0].actors = vec![row(API, 300)];
+        evidence.histories.entry(API.to_owned()).or_default().failures = vec![Span {
+            cause: Some(format!("provider shop/goods (Postgres at db:5432): {error}")),
+            ..Span::default()
+        }];
+
+        let all = problems(&evidence);
+        assert_eq!(all.len(), 2, "{all:#?}");
+        for (problem, advice) in all.into_iter().zip(advice) {
+            assert!(problem.remedy.unwrap().contains(advice), "{error}: {advice}");
+        }
     }
 }
 
