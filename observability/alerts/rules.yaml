@@ -209,7 +209,7 @@ groups:
               label_replace(sum by (job, weft_actor, http_route) (increase(http_server_request_duration_seconds_count{http_response_status_code=~"[123].."}[2m])), "weft_app", "$1", "weft_actor", "(.*)/.*")
               and on (job, weft_app) changes(weft_app_revision[2m]) > 0
             )[30m:15s]) >= 20)
-            >= on (job, weft_actor, http_route) group_left 240 * sum by (job, weft_actor, http_route) (irate(http_server_request_duration_seconds_count{http_response_status_code=~"[123].."}[3m]))
+            >= on (job, weft_actor, http_route) group_left 200 * sum by (job, weft_actor, http_route) (irate(http_server_request_duration_seconds_count{http_response_status_code=~"[123].."}[3m]))
             and on (job, weft_actor, http_route) (
               sum by (job, weft_actor, http_route) (increase(http_server_request_duration_seconds_count{http_response_status_code=~"4.."}[5m])) >= 20
               and on (job, weft_actor) (

@@ -74,9 +74,12 @@ pub struct HostFacts {
     /// The queues whose tables the host can use. Null like `running_jobs`.
     #[serde(default)]
     pub usable_queues: Option<Vec<UsableQueue>>,
-    /// The error of each signal that the host fails to export. Versions up to 0.5 report neither this field nor the next two.
+    /// The error of each signal that the host fails to export. Versions up to 0.5 report neither this field nor the next three.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub export_errors: BTreeMap<String, String>,
+    /// The host's limit on the connections of clients, if it has refused one in the last 30 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached_connection_limit: Option<u32>,
     /// The actors with a job that has been due for over five minutes, each with that time in seconds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub late_jobs_s: BTreeMap<String, u64>,

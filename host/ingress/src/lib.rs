@@ -61,6 +61,22 @@ pub struct IngressLimits {
     pub body_pause: Duration,
 }
 
+impl IngressLimits {
+    /// Lowers the limit on connections, so that clients leave some of the `open_files` to stores, components and the admin API.
+    #[must_use]
+    pub fn within(mut self, open_files: Option<u64>) -> Self {
+        const RESERVED_MIN: u64 = 384;
+
+        if let Some(files) = open_files {
+            let reserved = (files / 6).max(RESERVED_MIN).min(files / 2);
+            self.connections = self
+                .connections
+                .min(u32::try_from(files - reserved).unwrap_or(u32::MAX));
+        }
+        self
+    }
+}
+
 impl Default for IngressLimits {
     fn default() -> Self {
         Self {

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::Request;
 use hyper::body::Incoming;
@@ -49,6 +49,8 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long the response to a connection over the limit may take.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
+/// How long a host reports that it has refused a connection.
+const REFUSAL_REPORTED: Duration = Duration::from_secs(30);
 
 /// The limit on connections, divided by this, is the number of further connections that a host with several apps accepts.
 const CONNECTIONS_PER_SPARE: u32 = 8;
@@ -70,6 +72,7 @@ pub struct Ingress {
     /// Cancelled to end all connections.
     abort: CancellationToken,
     connections: AtomicU32,
+    last_refusal: parking_lot::Mutex<Option<Instant>>,
     /// The connections beyond the limit, by the app of their first request.
     spare: Shares,
 }
@@ -125,6 +128,7 @@ impl Ingress {
             drain,
             abort,
             connections: AtomicU32::new(0),
+            last_refusal: parking_lot::Mutex::default(),
         })
     }
 
@@ -155,9 +159,16 @@ impl Ingress {
         self.connections.load(Ordering::Relaxed)
     }
 
+    /// The limit on connections, if it has recently kept a client out.
+    pub fn reached_limit(&self) -> Option<u32> {
+        let refused = (*self.last_refusal.lock())?;
+        (refused.elapsed() < REFUSAL_REPORTED).then_some(self.handler.limits.connections)
+    }
+
     fn accept(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr, tls: Option<TlsAcceptor>) {
         let Some(open) = Open::enter(self) else {
             self.handler.metrics.connection_refused();
+            *self.last_refusal.lock() = Some(Instant::now());
             // TLS clients get no response, because that would require the handshake that the limit is meant to avoid.
             if tls.is_none() {
                 self.tasks.spawn(refuse(stream));

@@ -422,6 +422,7 @@ impl Monitoring {
             running_jobs: Some(self.deployer.invoker.state.load().actors_with_running_jobs()),
             usable_queues: Some(usable_queues(&self.deployer.invoker.state.load())),
             export_errors: self.exports.errors(),
+            reached_connection_limit: self.status.ingress.reached_limit(),
             late_jobs_s: late_jobs_s(&self.deployer.invoker.state.load()),
             trends: self.minutes.lock().trends(),
             nats: self.nats_facts(),

@@ -135,7 +135,7 @@ class Chart extends HTMLElement {
     return {
       width: this.clientWidth,
       height: HEIGHT,
-      padding: [18, 22, 0, 0],
+      padding: [18, 30, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: true, y: false, setScale: false, dist: DRAG_MIN } },
       scales: {

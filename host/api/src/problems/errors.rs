@@ -75,11 +75,16 @@ pub(super) fn found_database_busy(invocation: &Span) -> bool {
 
 /// The remedy for a failed invocation, if an error of its database has ended it for which the provider is not to blame.
 pub(super) fn remedy_for_actor(failure: &Span) -> Option<&'static str> {
+    let cause = failure.cause.as_deref().unwrap_or_default();
+    let names_unknown_object = ["does not exist", "no such ", "has no column"]
+        .iter()
+        .any(|words| cause.contains(words));
+
     if found_database_busy(failure) {
         Some(
             "look for long or conflicting transactions, and for slow statements that hold the provider's connections",
         )
-    } else if has_provider_error(failure, "the statement can't be run") {
+    } else if names_unknown_object && has_provider_error(failure, "the statement can't be run") {
         Some(
             "the statement does not fit the schema: look for a change of the schema, or for a migration that is missing",
         )

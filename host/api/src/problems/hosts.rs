@@ -71,6 +71,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     let findings = findings.iter().filter(|finding| finding.check != "host");
     all.extend(findings.map(|finding| of_finding(evidence, finding)));
     all.extend(evidence.diagnostics.hosts.iter().filter_map(of_crashes));
+    all.extend(evidence.diagnostics.hosts.iter().filter_map(of_connections));
     all.extend(of_exports(&evidence.diagnostics.hosts));
     all
 }
@@ -111,6 +112,16 @@ fn of_crashes(facts: &HostFacts) -> Option<LatticeProblem> {
         title: format!("Host {} keeps crashing", facts.host),
         reason: format!("the host has ended {crashes} times in 15 minutes without an orderly stop"),
         ..of_host(ProblemKind::Crashes, &facts.host)
+    })
+}
+
+fn of_connections(facts: &HostFacts) -> Option<LatticeProblem> {
+    let limit = facts.reached_connection_limit?;
+
+    Some(LatticeProblem {
+        title: format!("Host {} refuses new clients", facts.host),
+        reason: format!("the host has reached its limit of {limit} connections, and refuses further ones"),
+        ..of_host(ProblemKind::Connections, &facts.host)
     })
 }
 

@@ -39,6 +39,8 @@ pub enum ProblemKind {
     Release,
     /// An actor rejects calls, or its calls wait.
     Saturated,
+    /// A host refuses new clients, because it has as many connections as it takes.
+    Connections,
     /// An actor is failing.
     Failing,
     /// A route answers with errors, although its actor does not fail.
@@ -158,6 +160,12 @@ impl ProblemKind {
                 Critical,
                 &["WeftActorSaturated"],
                 "check whether the actor waits for a slow dependency; if not, raise its `concurrency` or add hosts",
+            ),
+            Self::Connections => kind(
+                Critical,
+                &[GENERAL_ALERT],
+                "look with `ss -tn` for a client that holds idle connections; if all are needed, add hosts, or raise the host's \
+                 --connections and its limit on open files",
             ),
             Self::Failing => kind(Critical, &["WeftActorFailing", "WeftRouteFailing"], IN_TRACES),
             Self::Route => kind(Critical, &["WeftRouteFailing"], IN_TRACES),

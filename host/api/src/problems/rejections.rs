@@ -9,6 +9,10 @@ use crate::{Stats, StatsRow};
 
 /// The fewest rejected requests, and the fewest good requests before them.
 pub(super) const REQUESTS_MIN: u64 = 20;
+/// The share of the good requests that rejected ones must have replaced. Traffic varies by less.
+const REPLACED_MIN: f64 = 0.5;
+/// That share after a deploy. If a page lacks its only script, exactly half of the requests are rejected.
+const REPLACED_BY_RELEASE_MIN: f64 = 0.4;
 /// The name of the row for the requests that have matched no route.
 const NO_ROUTE: &str = "(no route)";
 
@@ -30,8 +34,8 @@ fn rate_of(some: u64, row: &StatsRow) -> f64 {
     row.rate * some as f64 / row.calls.max(1) as f64
 }
 
-fn rejects_most(row: &StatsRow) -> bool {
-    rejected(row) >= REQUESTS_MIN.max(row.calls.div_ceil(2))
+fn rejects(share: f64, row: &StatsRow) -> bool {
+    rejected(row) >= REQUESTS_MIN && rejected(row) as f64 >= share * row.calls as f64
 }
 
 pub(super) fn unrouted(stats: &Stats) -> Option<&StatsRow> {
@@ -41,10 +45,10 @@ pub(super) fn unrouted(stats: &Stats) -> Option<&StatsRow> {
         .find(|row| row.name == NO_ROUTE && row.calls >= REQUESTS_MIN)
 }
 
-/// The routes that reject most requests, whether or not that is usual.
+/// The routes that reject many requests, whether or not that is usual.
 pub(super) fn rejecting_routes(evidence: &Evidence) -> impl Iterator<Item = &StatsRow> {
     let routes = evidence.windows.iter().rev().flat_map(|stats| &stats.routes);
-    routes.filter(|route| rejects_most(route) && evidence.is_deployed(&route.name))
+    routes.filter(|route| rejects(REPLACED_BY_RELEASE_MIN, route) && evidence.is_deployed(&route.name))
 }
 
 pub(super) fn add(evidence: &Evidence, all: &mut Vec<LatticeProblem>) {
@@ -63,9 +67,9 @@ pub(super) fn add(evidence: &Evidence, all: &mut Vec<LatticeProblem>) {
     }
 }
 
-/// Whether at least half of the good requests have gone, and as many more are rejected. All figures are rates.
-fn are_replaced(good_before: f64, good_now: f64, added_rejections: f64) -> bool {
-    2.0 * good_now <= good_before && 2.0 * added_rejections >= good_before - good_now
+/// Whether at least `share` of the good requests have gone, and as many more are rejected. The other figures are rates.
+fn are_replaced(share: f64, good_before: f64, good_now: f64, added_rejections: f64) -> bool {
+    good_now <= (1.0 - share) * good_before && 2.0 * added_rejections >= good_before - good_now
 }
 
 /// The problem of a route that is worse than usual, although its last deploy is not to blame.
@@ -79,7 +83,8 @@ fn of_route(evidence: &Evidence, route: &StatsRow) -> Option<LatticeProblem> {
     let status = main_status(&route.name, &evidence.windows[0]);
     let was_deployed = recent_sample(evidence, app_of(&route.name)).is_some();
     let is_problem = is_significant
-        && are_replaced(usual_rate, rate_of(good(route), route), added)
+        && rejects(REPLACED_MIN, route)
+        && are_replaced(REPLACED_MIN, usual_rate, rate_of(good(route), route), added)
         && (status != "404" || was_deployed);
     is_problem.then(|| LatticeProblem {
         remedy: Some(remedy(status, was_deployed).to_owned()),
@@ -97,14 +102,15 @@ fn of_release(evidence: &Evidence, app: &str, around: &Deployment) -> Vec<Lattic
     for (noun, list) in [("the route", routes), ("the endpoint", |stats| &stats.endpoints)] {
         for after in list(&around.after)
             .iter()
-            .filter(|row| app_of(&row.name) == app && rejects_most(row))
+            .filter(|row| app_of(&row.name) == app && rejects(REPLACED_BY_RELEASE_MIN, row))
         {
             let earlier = counterpart(after, list(&around.before))
                 .map_or(0.0, |before| rate_of(rejected(before), before));
             let added = rate_of(rejected(after), after) - earlier;
 
             let was_good = good_rate_before(after, around, list);
-            if was_good.is_some_and(|before| are_replaced(before, rate_of(good(after), after), added)) {
+            let good_now = rate_of(good(after), after);
+            if was_good.is_some_and(|before| are_replaced(REPLACED_BY_RELEASE_MIN, before, good_now, added)) {
                 found.push(describe(after, noun, main_status(&after.name, &around.after)));
             }
         }
@@ -147,7 +153,12 @@ fn of_lost_endpoint(app: &str, around: &Deployment) -> Option<LatticeProblem> {
             && counterpart(before, &around.after.endpoints).is_none()
             && good(before) >= REQUESTS_MIN
             && expected >= REQUESTS_MIN as f64 / 2.0
-            && are_replaced(rate_of(good(before), before), 0.0, rate - earlier_rate)
+            && are_replaced(
+                REPLACED_BY_RELEASE_MIN,
+                rate_of(good(before), before),
+                0.0,
+                rate - earlier_rate,
+            )
     })?;
 
     let endpoint = lost.target.as_deref().unwrap_or_default();
@@ -201,7 +212,7 @@ fn main_status<'s>(actor: &str, stats: &'s Stats) -> &'s str {
 fn describe(row: &StatsRow, noun: &str, status: &str) -> LatticeProblem {
     let target = row.target.as_deref().unwrap_or_default();
     LatticeProblem {
-        title: format!("{} rejects most requests for {target}", short(&row.name)),
+        title: format!("{} rejects many requests for {target}", short(&row.name)),
         reason: format!(
             "{} of {} recent requests for {noun} `{target}` were rejected, mostly with the status {status}, although they used to be good",
             rejected(row),

@@ -8,8 +8,9 @@ const WORDS: &str = "a aborted access actors administrator after aggregate allow
     command commands commit concurrent connection constraint convert corrupt could current data database datatype date db deadlock denied \
     detected disk division does due during encoding end error exceeded execute exist exists expected expression failed fatal field for \
     format found from fts5 function group has have i/o identifier ignored image in incomplete index input integer interval invalid io is \
-    its json large literal lock long malformed many match mismatch missing misuse more must name named near no not number numeric of on \
-    one only operator or out overflow parameter parameters path permission pipe pragma query quoted range read-only readonly real reference \
+    its json large literal lock long malformed many match maximum minimum mismatch missing misuse more must name named near \
+    nextval no not number numeric of on \
+    one only operator or out overflow parameter parameters path permission pipe pragma query quoted range reached read-only readonly real reference \
     relation reset result returned rollback row rows run savepoint schema sequence serialize server should statement statements string \
     subquery such supported syntax table terminating text than the time timed timeout timestamp to token too transaction type unexpected \
     unknown unrecognized unterminated until update used uuid value values varying view was with without wrong zero zone";
@@ -87,6 +88,10 @@ mod tests {
             (
                 "no such column: ada in select 1 where a in('ada')",
                 Some("no such column: ?"),
+            ),
+            (
+                r#"nextval: reached maximum value of sequence "orders_id_seq" (2147483647)"#,
+                Some("nextval: reached maximum value of sequence ?"),
             ),
             ("bad address ada", Some("bad ?")),
             ("bad JSON path: 'error'", Some("bad JSON path: ?")),

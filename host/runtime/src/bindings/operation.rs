@@ -345,7 +345,11 @@ impl<'a> Running<'a> {
             .statement
             .as_ref()
             .and_then(|statement| statement.summary.as_deref());
-        let shown = |message: &str| without_values(message, summary.unwrap_or_default());
+        let shown = |message: &str| match (without_values(message, summary.unwrap_or_default()), sql_state) {
+            // Without any known word, only the code tells what has happened.
+            (cut, Some(code)) if cut == "?" || cut.ends_with("run: ?") => format!("{cut} (SQLSTATE {code})"),
+            (cut, _) => cut,
+        };
         match noted {
             Some(Noted::Expected) => {
                 // The text after the colon comes from the database, and can quote the actor's data.

@@ -110,7 +110,7 @@ impl Guests {
 
         let handler = Arc::new(Handler {
             state: self.invoker.state.clone(),
-            limits: config.ingress.clone(),
+            limits: config.ingress.clone().within(self.system.open_files),
             previews: config.preview_from.clone(),
             https,
             websocket_hint: std::sync::Once::new(),

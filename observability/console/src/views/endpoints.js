@@ -102,7 +102,7 @@ export function statementsOf(stats, actors) {
       [
         ["Statement", statementOf, "text"],
         ...FIGURES.filter(([title]) => title === "Calls" || title === "Errors"),
-        ["Mean", (row) => duration((row.total_ms ?? 0) / (row.calls || 1)), "number"],
+        ["Mean", (row) => duration((row.total_ms ?? 0) / (row.calls || 1)), "number wide"],
         ...TIME_AND_EXAMPLE,
       ],
       10,

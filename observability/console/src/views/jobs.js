@@ -57,7 +57,7 @@ export async function jobs(reader) {
         [
           "Created",
           ({ created, root_id: id }) => (id ? link({ view: "trace", id }, clock(created)) : clock(created)),
-          "name",
+          "name wide",
         ],
         ["Function", (row) => `${short(row.actor)}: ${row.function}`, "text"],
         ["State", (row) => badge(row.state, row.state === "dead" ? "bad" : row.reason ? "warn" : "")],

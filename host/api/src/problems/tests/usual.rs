@@ -124,6 +124,8 @@ fn rejections_after_a_deploy_are_a_problem_only_if_they_replace_good_requests() 
     for (before, after, is_blamed) in [
         ((600, 0), (0, 600), true),
         ((600, 10), (200, 400), true),
+        ((600, 0), (310, 290), true),
+        ((600, 0), (420, 180), false),
         ((600, 0), (600, 6_000), false),
         ((600, 0), (10, 0), false),
         ((300, 120), (90, 120), false),
@@ -297,13 +299,16 @@ fn a_slow_database_names_a_statement_only_if_it_is_slower_than_the_others() {
 
 #[test]
 fn the_error_of_a_database_decides_the_remedies_of_its_actor_and_of_its_slow_provider() {
-    let unknown_column = SqlError::Syntax {
-        message: "no such column".to_owned(),
+    let invalid = |message: &str| SqlError::Syntax {
+        message: message.to_owned(),
     };
     for (error, advice) in [
         (SqlError::Busy, ["open transaction", "conflicting transactions"]),
-        (unknown_column, ["load and locks", "change of the schema"]),
-        (SqlError::Closed, ["load and locks", "weft get traces"]),
+        (
+            invalid("no such column"),
+            ["load and locks", "change of the schema"],
+        ),
+        (invalid("division by zero"), ["load and locks", "weft get traces"]),
     ] {
         let mut evidence = with_slow_database(500.0);
         evidence.windows[0].actors = vec![row(API, 300)];

@@ -223,6 +223,22 @@ async fn a_receiver_that_rejects_the_exports_is_a_problem_until_it_accepts_them(
     assert_eq!(alerted_subjects(&host).await, [""; 0]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_clients_beyond_the_open_files_are_refused_and_are_a_problem() {
+    let own = crate::support::command();
+    let mut limited = std::process::Command::new("sh");
+    limited.args(["-c", r#"ulimit -n 256 && exec "$0" up"#]).arg(own.get_program());
+    limited.envs(own.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let host = Weft::spawn(limited, fresh());
+    assert_eq!(problems(&host), [Value::Null; 0]);
+
+    let _idle = join_all((0..300).map(|_| tokio::net::TcpStream::connect(host.http))).await;
+
+    let problem = only_problem(&host, "connections").await;
+    assert_has(&problem.to_string(), "its limit of 128 connections");
+    assert_eq!(alerted_subjects(&host).await.len(), 1);
+}
+
 /// The series for which the general alert fires.
 async fn alerted_subjects(host: &Weft) -> Vec<String> {
     let metrics = crate::support::get(host.monitor, "/metrics").await;
