@@ -216,6 +216,8 @@ pub struct Evidence {
     pub usual: Stats,
     /// The last minute on the [`Inquiry::slowest_host`].
     pub slowest_host: Stats,
+    /// Like [`Self::usual`], on that host.
+    pub usual_on_slowest_host: Stats,
 }
 
 impl Evidence {

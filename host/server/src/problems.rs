@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use futures::future::{BoxFuture, OptionFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join, join_all};
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -225,8 +225,12 @@ impl<S: Source> Reader<'_, S> {
                     .into_iter()
                     .map(|(app, start)| self.deployment(app, start, now))
             ),
-            OptionFuture::from(inquiry.needs_usual.then(|| self.usual(now))),
-            OptionFuture::from(inquiry.slowest_host.map(|host| self.minute_on(host))),
+            OptionFuture::from(inquiry.needs_usual.then(|| self.usual(now, None))),
+            OptionFuture::from(
+                inquiry
+                    .slowest_host
+                    .map(|host| join(self.minute_on(host.clone()), self.usual(now, Some(host))))
+            ),
             OptionFuture::from(needs_controllers.then(|| self.controllers())),
             OptionFuture::from(needs_placements.then(|| self.read(ops::LIST_ACTORS, ByName::default())))
         );
@@ -241,7 +245,7 @@ impl<S: Source> Reader<'_, S> {
         evidence.outgoing_requests = outgoing.unwrap_or_default();
         evidence.deployments = deployments.into_iter().collect();
         evidence.usual = usual.unwrap_or_default();
-        evidence.slowest_host = slowest_host.unwrap_or_default();
+        (evidence.slowest_host, evidence.usual_on_slowest_host) = slowest_host.unwrap_or_default();
         evidence.controllers = controllers.flatten().unwrap_or_default();
     }
 
@@ -330,11 +334,12 @@ impl<S: Source> Reader<'_, S> {
         )
     }
 
-    async fn usual(&self, now: u64) -> Stats {
+    async fn usual(&self, now: u64, host: Option<String>) -> Stats {
         let until = now.saturating_sub(USUAL_UNTIL_S);
         self.stats(StatsQuery {
             window_s: Some(3_600),
             until: Some(until - until % SAMPLE_S),
+            host,
             ..StatsQuery::default()
         })
         .await

@@ -63,8 +63,7 @@ impl Inquiry {
                 .map(str::to_owned)
                 .collect(),
             needs_failed_requests: servers::troubled(evidence).any(servers::is_failing),
-            needs_usual: slowest_host.is_some()
-                || slowness::slow_servers(evidence).next().is_some()
+            needs_usual: slowness::slow_servers(evidence).next().is_some()
                 || rejections::rejecting_routes(evidence).next().is_some(),
             needs_rejected_requests,
             failing_actors,

@@ -24,21 +24,17 @@ pub(super) fn slow_servers(evidence: &Evidence) -> impl Iterator<Item = &StatsRo
     servers.filter(|server| has_median_of(server, SLOW_MS) && evidence.is_deployed(&server.name))
 }
 
-/// The slow host with the highest median, if there is another host to compare it with. While a provider is slow, any host can be the cause.
+/// The host with the highest mean, if it may be slow and there is another host to compare it with. Its median would say little, because
+/// many calls end before anything can delay them.
 pub(super) fn slowest_host(evidence: &Evidence) -> Option<&StatsRow> {
     let hosts = &evidence.windows[0].hosts;
-    let is_slow = |host: &StatsRow| has_median_of(host, SLOW_HOST_MS);
     let has_slow_provider = !calls::slow_providers(evidence).is_empty();
 
-    let suspects = hosts
+    let busy = hosts
         .iter()
-        .filter(|host| hosts.len() > 1 && (has_slow_provider || is_slow(host)));
-    // The mean tells apart the medians in one bucket.
-    suspects.max_by(|a, b| {
-        is_slow(a)
-            .cmp(&is_slow(b))
-            .then(mean_ms(a).total_cmp(&mean_ms(b)))
-    })
+        .filter(|host| hosts.len() > 1 && host.calls >= CALLS_MIN);
+    let slowest = busy.max_by(|a, b| mean_ms(a).total_cmp(&mean_ms(b)))?;
+    (has_slow_provider || mean_ms(slowest) >= SLOW_HOST_MS).then_some(slowest)
 }
 
 pub(super) fn add(evidence: &Evidence, all: &mut Vec<LatticeProblem>) {
@@ -158,15 +154,15 @@ fn of_server(server: &StatsRow, evidence: &Evidence) -> Option<LatticeProblem> {
 
 /// Hosts run different actors, so each actor is compared with itself on the other hosts. A far host is slow as usual.
 fn of_host(evidence: &Evidence) -> Option<LatticeProblem> {
-    let host = slowest_host(evidence).filter(|host| has_median_of(host, SLOW_HOST_MS))?;
-    let usual = counterpart(host, &evidence.usual.hosts).filter(|usual| usual.calls >= CALLS_MIN)?;
-    if host.p50_ms? < 3.0 * usual.p50_ms? {
-        return None;
-    }
+    let host = slowest_host(evidence)?;
 
     let (actor, elsewhere_ms) = evidence.slowest_host.actors.iter().find_map(|here| {
+        let usual = counterpart(here, &evidence.usual_on_slowest_host.actors)
+            .filter(|usual| usual.calls >= CALLS_MIN)?;
         let elsewhere_ms = mean_elsewhere_ms(here, &evidence.windows[0].actors)?;
-        has_median_of(here, SLOW_HOST_MS.max(5.0 * elsewhere_ms)).then_some((here, elsewhere_ms))
+
+        let slow_ms = SLOW_HOST_MS.max(3.0 * usual.p50_ms?).max(5.0 * elsewhere_ms);
+        has_median_of(here, slow_ms).then_some((here, elsewhere_ms))
     })?;
 
     Some(LatticeProblem {

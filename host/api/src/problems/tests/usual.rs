@@ -215,8 +215,10 @@ fn a_host_is_slow_only_if_it_is_slower_than_usual_and_than_the_others() {
     for (usual_ms, elsewhere_ms, is_slow) in [(10.0, 10.0, true), (200.0, 10.0, false), (10.0, 190.0, false)]
     {
         let mut evidence = shop(9_000);
-        evidence.usual.hosts = vec![taking(row("h1", 0), usual_ms)];
+        evidence.usual_on_slowest_host.actors = vec![taking(row(API, 0), usual_ms)];
         evidence.windows[0].hosts = vec![taking(row("h1", 0), 200.0), taking(row("h2", 0), elsewhere_ms)];
+        // Most calls of the host are too short to be delayed.
+        evidence.windows[0].hosts[0].p50_ms = Some(1.0);
         let everywhere = StatsRow {
             calls: 1_200,
             ..row(API, 0)
@@ -258,7 +260,7 @@ fn a_provider_that_is_slow_on_one_host_names_it_and_follows_its_problem() {
         (20.0, 100.0, vec![Slow], vec![]),
     ] {
         let mut evidence = with_slow_database(f64::midpoint(200.0, elsewhere_ms));
-        evidence.usual.hosts = vec![taking(row("h1", 0), 10.0)];
+        evidence.usual_on_slowest_host.actors = vec![taking(row(API, 0), 10.0)];
         evidence.windows[0].hosts = vec![taking(row("h1", 0), host_ms), taking(row("h2", 0), 10.0)];
         let everywhere = StatsRow {
             calls: 1_200,

@@ -227,7 +227,9 @@ async fn a_receiver_that_rejects_the_exports_is_a_problem_until_it_accepts_them(
 async fn idle_clients_beyond_the_open_files_are_refused_and_are_a_problem() {
     let own = crate::support::command();
     let mut limited = std::process::Command::new("sh");
-    limited.args(["-c", r#"ulimit -n 256 && exec "$0" up"#]).arg(own.get_program());
+    limited
+        .args(["-c", r#"ulimit -n 256 && exec "$0" up "$@""#])
+        .arg(own.get_program());
     limited.envs(own.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let host = Weft::spawn(limited, fresh());
     assert_eq!(problems(&host), [Value::Null; 0]);
