@@ -94,6 +94,7 @@ impl Monitoring {
 
         let skew = self.measured.lock().clock_skew;
         let of_host = [
+            ("connections", self.status.ingress.reached_limit().is_some()),
             ("telemetry", !self.exports.errors().is_empty()),
             (
                 "clock",
