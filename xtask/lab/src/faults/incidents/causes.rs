@@ -337,10 +337,10 @@ fn sql(stage: &mut Stage, statements: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lets a host run for only a tenth of the time, as a hypervisor does that serves other machines. A low priority would have another effect on
+/// Lets a host run for only a fifteenth of the time, as a hypervisor does that serves other machines. A low priority would have another effect on
 /// each kernel.
 fn starve_host(stage: &mut Stage) -> anyhow::Result<()> {
-    const STARVE: &str = r#"while kill -STOP "$0"; do sleep 0.06; kill -CONT "$0"; sleep 0.005; done"#;
+    const STARVE: &str = r#"while kill -STOP "$0"; do sleep 0.2; kill -CONT "$0"; sleep 0.012; done"#;
     let host = stage.shop.host("h3")?.id().to_string();
 
     stage.starving = Some(Process::start(Command::new("sh").args(["-c", STARVE, &host])));
