@@ -123,7 +123,7 @@ mod slow {
         let mut world = World::start().await;
         let callee = member(world.west.join(0, "w1").await, "w1", "west", "a").await;
 
-        // The callee's server has a gateway to one of the two servers, and then to the one that has kept running.
+        // The callee's gateway leads to either server in `east`, so stopping both in turn breaks it.
         for (stopping, staying) in [(0, 1), (1, 0)] {
             let name = format!("e{staying}");
             let caller = member(world.east.join(staying, &name).await, &name, "east", "a").await;

@@ -337,8 +337,7 @@ fn sql(stage: &mut Stage, statements: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lets a host run for only a fifteenth of the time, as a hypervisor does that serves other machines. A low priority would have another effect on
-/// each kernel.
+/// Lets a host run for only a fifteenth of the time. The effect of a low priority would depend on the kernel.
 fn starve_host(stage: &mut Stage) -> anyhow::Result<()> {
     const STARVE: &str = r#"while kill -STOP "$0"; do sleep 0.2; kill -CONT "$0"; sleep 0.012; done"#;
     let host = stage.shop.host("h3")?.id().to_string();

@@ -307,7 +307,7 @@ mod slow {
         deploy(&lattice).await;
         let host = &lattice.hosts[0];
 
-        // Each server in `eu` has a gateway to one of the two servers, and then to the one that has kept running.
+        // Each gateway from `eu` leads to either server in `us`, so stopping both in turn breaks every gateway.
         for server in &mut lattice.servers[3..] {
             server.enter_lame_duck_mode();
             eventually("the server has stopped", async || server.is_over()).await;
