@@ -35,20 +35,23 @@ async fn lattice_of(hosts: usize) -> Lattice {
     lattice
 }
 
+fn running_in_front(host: &Weft) -> Option<u64> {
+    host.api("/v1/actors?name=front")["actors"][0]["running"].as_u64()
+}
+
 /// A request that calls `back` when its body is complete.
 struct Running(TcpStream);
 
 impl Running {
     async fn begin(host: &Weft) -> Self {
-        let running = || host.api("/v1/actors?name=front")["actors"][0]["running"].as_u64();
-        let before = running();
+        let before = running_in_front(host);
 
         let mut stream = TcpStream::connect(host.http).await.unwrap();
         stream
             .write_all(b"POST /number HTTP/1.0\r\ncontent-length: 1\r\n\r\n")
             .await
             .unwrap();
-        eventually("the request runs", async || running() > before).await;
+        eventually("the request runs", async || running_in_front(host) > before).await;
         Self(stream)
     }
 
@@ -76,6 +79,9 @@ async fn request_stays_in_its_revision_during_the_first_update_and_a_rollback() 
                 .1,
         );
         assert_eq!(request.finish().await, number);
+
+        // An invocation ends after its response, and must not count as the next request.
+        eventually("no request runs", async || running_in_front(host) == Some(0)).await;
     }
 }
 

@@ -1,6 +1,8 @@
 //! Stores with three replicas, while machines and their region are lost.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use tokio_util::sync::CancellationToken;
@@ -15,8 +17,19 @@ fn address_of(server: &Nats) -> SocketAddrV4 {
     server.url().trim_start_matches("nats://").parse().unwrap()
 }
 
-fn folder_of(lattice: &Secured, address: SocketAddrV4) -> std::path::PathBuf {
+fn folder_of(lattice: &Secured, address: SocketAddrV4) -> PathBuf {
     lattice.path(&format!("nats/{}-{PORT}", address.ip()))
+}
+
+/// Returns the streams that have messages in a server's data folder, each as its path in that folder.
+fn filled_streams(data: &Path) -> BTreeSet<PathBuf> {
+    let files = walkdir::WalkDir::new(data).into_iter().flatten();
+    files
+        .filter(|file| file.path().extension() == Some("blk".as_ref()))
+        .filter(|file| file.metadata().is_ok_and(|metadata| metadata.len() > 0))
+        .filter_map(|file| Some(file.path().parent()?.strip_prefix(data).ok()?.to_owned()))
+        .filter(|folder| folder.iter().any(|part| part == "streams"))
+        .collect()
 }
 
 /// Deploys the app `a` once JetStream has its three servers.
@@ -279,11 +292,20 @@ async fn either_of_two_servers_may_lose_its_disk() {
     })
     .await;
     ok(&lattice.hosts[0], "PUT", "/a/default/k", "kept").await;
+    let folders = [0, 1].map(|at| folder_of(&lattice, address_of(&lattice.servers[at])).join("jetstream-1"));
+
     for server in 0..2 {
-        let data = folder_of(&lattice, address_of(&lattice.servers[server])).join("jetstream-1");
+        // Each stream is copied separately, so the catalog can arrive seconds after the keys.
+        eventually("both servers have the keys and the catalog", async || {
+            let filled = folders.each_ref().map(|data| filled_streams(data));
+            when(filled, |[first, second]| first.len() == 2 && first == second)
+        })
+        .await;
+
         lattice.servers[server].kill();
-        std::fs::remove_dir_all(data).unwrap();
+        std::fs::remove_dir_all(&folders[server]).unwrap();
         lattice.servers[server].restart();
+
         let host = &lattice.hosts[0];
         eventually("both servers store a write", async || {
             host.send("PUT", "/a/default/other", "v").await.status == 200
