@@ -269,6 +269,9 @@ pub(crate) struct StreamInfo {
     /// In the format of RFC 3339.
     #[serde(default)]
     pub(crate) created: String,
+    /// The server's time of this response, in the same format.
+    #[serde(default)]
+    pub(crate) ts: String,
     pub(crate) config: StreamConfig,
     #[serde(default)]
     pub(crate) state: StreamState,

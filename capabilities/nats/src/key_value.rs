@@ -9,6 +9,7 @@ mod expiry;
 mod list;
 mod markers;
 mod name;
+mod revived;
 mod scan;
 mod stream;
 mod watch;

@@ -214,6 +214,13 @@ impl Nats {
         self.restart();
     }
 
+    /// Stops the server in an orderly way, so that it saves its state.
+    pub fn stop(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.end(Signal::TERM);
+        }
+    }
+
     /// Kills the server.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {

@@ -13,7 +13,7 @@ use weft_capabilities::{Bucket, KeyUpdate, KeyValue, KeyValueError};
 
 use super::NatsKeyValue;
 use super::expiry::Due;
-use super::stream::{Stream, value_of};
+use super::stream::Stream;
 use crate::jetstream::{self, Stored, hash};
 use crate::link::Connection;
 
@@ -183,7 +183,7 @@ impl NatsKeyValue {
         let read = |(connection, stream): (Connection, Arc<Stream>)| async move {
             let question = serde_json::json!({ "last_by_subj": subject });
             let last = jetstream::stored(&connection, stream.name(), &question).await?;
-            let timed = last.map(|last| (value_of(&last), time_left_of(&last, stream.ttl)));
+            let timed = last.map(|last| (stream.value_of(&last), time_left_of(&last, stream.ttl)));
             Ok(timed.unwrap_or((None, TimeLeft::Unlimited)))
         };
         Ok(self.link.read(until, read).await?)

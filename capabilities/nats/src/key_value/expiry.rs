@@ -1,6 +1,6 @@
 //! Keys with their own TTL, which are messages with the header `Nats-TTL`.
 //!
-//! Only the server decides whether such a key still exists, so a host with a wrong clock cannot take a lock early. The
+//! The server decides whether such a key still exists, so a host with a wrong clock cannot take a lock early. The
 //! server counts in whole seconds. An increment writes a new message, and would extend the TTL each time by rounding it
 //! up. Each message therefore also carries the exact time at which its key is due.
 

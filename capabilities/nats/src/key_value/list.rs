@@ -13,7 +13,7 @@ use weft_capabilities::key_value::PAGE_LEN_MAX;
 use weft_capabilities::{Bucket, KeyValueError, Page};
 
 use super::name::Names;
-use super::stream::{Stream, has_value};
+use super::stream::Stream;
 use super::{BATCH_AT_ONCE, NatsKeyValue};
 use crate::error::RequestError;
 use crate::jetstream::{self, Failure, StreamInfo};
@@ -117,11 +117,12 @@ impl NatsKeyValue {
             return Ok(false);
         }
 
+        let stream = self.stream().await?;
         let mut walk = Walk::new(&config.name, &names.filter(), state.last_seq);
         while let Some(messages) = walk.next_on(&self.link).await? {
             for message in messages {
                 if let Some(key) = names.key(&message.subject) {
-                    candidates.put(key, message.headers.as_ref().is_none_or(has_value));
+                    candidates.put(key, stream.is_live(&message));
                 }
             }
         }

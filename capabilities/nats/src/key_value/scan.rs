@@ -11,7 +11,6 @@ use weft_capabilities::{Bucket, KeyValueError};
 
 use super::NatsKeyValue;
 use super::name::{ScopeNames, app_of};
-use super::stream::has_value;
 use crate::jetstream::Failure;
 use crate::subjects::Subjects;
 use crate::walk::{Walk, is_unusable};
@@ -97,11 +96,10 @@ impl NatsKeyValue {
             Finder::Headers(walk) => walk,
         };
 
+        let stream = self.stream().await?;
         let mut section = None;
         while let Some(messages) = walk.next_on(&self.link).await? {
-            let values = messages
-                .iter()
-                .filter(|message| message.headers.as_ref().is_none_or(has_value));
+            let values = messages.iter().filter(|message| stream.is_live(message));
             let section: &mut BTreeSet<_> = section.get_or_insert_default();
             section.extend(values.map(|message| message.subject.to_string()));
 

@@ -15,15 +15,18 @@
 
 use std::time::{Duration, Instant};
 
-use async_nats::HeaderMap;
+use async_nats::{HeaderMap, Message};
 use bytes::Bytes;
+use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::json;
 
 use super::BucketOptions;
 use super::expiry::Due;
 use super::name::gone;
+use super::revived::ServerClock;
 use crate::connect::OlderHosts;
+use crate::deliveries::Delivered;
 use crate::error::{Reason, RequestError};
 use crate::jetstream::{self, API, EXPECTED, Failure, Refusal, Stored, StreamInfo, code, nanos};
 use crate::lattice::catalog;
@@ -37,6 +40,8 @@ pub(super) const MARKER: &str = "Nats-Marker-Reason";
 
 /// The header with a message's stream.
 const GIVEN_BY: &str = "Nats-Stream";
+/// The header with the time at which the server stored a message.
+const STORED_AT: &str = "Nats-Time-Stamp";
 
 /// How long a tombstone is stored for a group that does not take it.
 pub(super) const MARK_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
@@ -81,6 +86,7 @@ pub(super) struct Known {
     markers: Markers,
     has_watches: bool,
     looked: Instant,
+    clock: ServerClock,
 }
 
 /// Whether a stream has the settings for markers.
@@ -92,7 +98,8 @@ enum Markers {
 }
 
 impl Known {
-    fn of(StreamInfo { config, state, .. }: &StreamInfo) -> Self {
+    fn of(info: &StreamInfo) -> Self {
+        let StreamInfo { config, state, .. } = info;
         Self {
             is_alone: config.is_alone(),
             is_replicated: config.num_replicas > 1,
@@ -112,6 +119,7 @@ impl Known {
             },
             has_watches: state.consumer_count > 0 && config.metadata.contains_key(WATCHED),
             looked: Instant::now(),
+            clock: ServerClock::of(info),
         }
     }
 }
@@ -374,6 +382,30 @@ impl Stream {
         self.known.lock().can_expire
     }
 
+    /// The payload of a message, unless the message is a marker or [revived](super::revived).
+    pub(super) fn value_of(&self, message: &Stored) -> Option<Bytes> {
+        let is_marker = message.headers.lines().any(|line| {
+            let (name, value) = line.split_once(':').unwrap_or_default();
+            is_marker(name, value.trim())
+        });
+        let is_absent = is_marker || self.clock().is_revived_at_leader(message);
+        (!is_absent).then(|| message.payload.clone())
+    }
+
+    /// Whether a message that a consumer has delivered is a value, and is not revived.
+    pub(super) fn is_live(&self, message: &Message) -> bool {
+        let stored_at = || {
+            let delivered = Delivered::read(message.reply.as_deref()?)?;
+            Timestamp::from_nanosecond(delivered.stored_at_ns.into()).ok()
+        };
+        let headers = message.headers.as_ref();
+        headers.is_none_or(|headers| has_value(headers) && !self.clock().is_revived(headers, stored_at))
+    }
+
+    fn clock(&self) -> ServerClock {
+        self.known.lock().clock
+    }
+
     /// The last message of `subject`.
     pub(super) async fn last(&self, connection: &Connection, subject: &str) -> Result<Last, Failure> {
         // On the lattice's servers, a deploy can add replicas at any moment.
@@ -404,10 +436,14 @@ impl Stream {
         let question = format!("{API}.DIRECT.GET.{}.{subject}", self.name);
         let answer = connection.request(question, None, Bytes::new()).await?;
         Ok(jetstream::direct(answer)?.map(|(sequence, headers, payload)| {
+            let stored_at = || headers.get(STORED_AT)?.as_str().parse().ok();
+            let is_live = has_value(&headers) && !self.clock().is_revived(&headers, stored_at);
+            let due = headers.get(Due::HEADER).and_then(|due| Due::parse(due.as_str()));
+
             let last = Last {
                 sequence,
-                value: has_value(&headers).then_some(payload),
-                due: headers.get(Due::HEADER).and_then(|due| Due::parse(due.as_str())),
+                value: is_live.then_some(payload),
+                due: due.filter(|_| is_live),
             };
             (last, is_of(&headers, &self.name))
         }))
@@ -432,10 +468,12 @@ impl Stream {
         let Some(message) = jetstream::stored(connection, &self.name, &question).await? else {
             return Ok(Last::default());
         };
+
+        let value = self.value_of(&message);
         Ok(Last {
-            due: Due::find(&message.headers, Due::HEADER),
+            due: Due::find(&message.headers, Due::HEADER).filter(|_| value.is_some()),
             sequence: message.sequence,
-            value: value_of(&message),
+            value,
         })
     }
 
@@ -587,15 +625,6 @@ fn marker(ttl: Option<Duration>) -> HeaderMap {
 /// Whether a message is from the stream `name`, and not from a mirror.
 fn is_of(headers: &HeaderMap, name: &str) -> bool {
     headers.get(GIVEN_BY).is_some_and(|by| by.as_str() == name)
-}
-
-/// The payload of a message, unless the message is a marker.
-pub(super) fn value_of(message: &Stored) -> Option<Bytes> {
-    let is_marker = message.headers.lines().any(|line| {
-        let (name, value) = line.split_once(':').unwrap_or_default();
-        is_marker(name, value.trim())
-    });
-    (!is_marker).then(|| message.payload.clone())
 }
 
 /// Whether a message with these headers is a value.

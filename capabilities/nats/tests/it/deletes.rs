@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
-use weft_capabilities::{KeyUpdate, KeyValue, conformance};
+use weft_capabilities::{KeyUpdate, KeyValue, Swap, conformance};
 use weft_nats::OlderHosts;
 use weft_servers::eventually;
 
@@ -222,6 +222,54 @@ mod slow {
                 assert_eq!(store.get(&bucket(), "deleted").await.unwrap(), None);
             }
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn expired_key_stays_gone_if_the_server_crashes_after_it_has_saved_its_state() {
+        let mut server = Nats::start_with_jetstream(NARROW_USER);
+        let store = open_at(server.url());
+        let expiring = |seconds| KeyUpdate::Set {
+            value: "held".into(),
+            ttl: Duration::from_secs(seconds),
+        };
+        store.update(&bucket(), "alive", expiring(3_600)).await.unwrap();
+        store.set(&bucket(), "session", "earlier".into()).await.unwrap();
+
+        // The markers expire after a second, so that the test does not wait for them.
+        let client = bare(&server).await;
+        let mut config = ask(&client, "STREAM.INFO.KV_weft", json!({})).await["config"].take();
+        config["subject_delete_marker_ttl"] = 1_000_000_000.into();
+        assert!(ask(&client, "STREAM.UPDATE.KV_weft", config).await["error"].is_null());
+        for key in ["lock", "session"] {
+            store.update(&bucket(), key, expiring(1)).await.unwrap();
+        }
+        eventually("the keys and their markers expire", async || {
+            messages(&server).await == 1
+        })
+        .await;
+
+        // A running server saves its state every two minutes. The next write makes that state outdated.
+        server.stop();
+        server.restart();
+        retry_while_unavailable(async || store.set(&bucket(), "later", "v".into()).await).await;
+        server.kill();
+        server.restart();
+
+        let narrow = open_at(server.url().replace("//", "//narrow:p@"));
+        for store in [&store, &narrow] {
+            assert_eq!(listed(store).await, ["alive", "later"]);
+            assert_eq!(store.get(&bucket(), "session").await.unwrap(), None);
+            assert_eq!(
+                store.time_left(&bucket(), &["lock".to_owned()]).await.unwrap(),
+                [None]
+            );
+        }
+
+        let taken = store
+            .compare_and_swap(&bucket(), "lock", None, "new".into())
+            .await;
+        assert_eq!(taken.unwrap(), Swap::Done);
+        assert_eq!(store.get(&bucket(), "lock").await.unwrap().unwrap(), "new");
     }
 
     #[tokio::test(flavor = "multi_thread")]
