@@ -11,10 +11,10 @@ use jiff::Timestamp;
 use super::expiry::Due;
 use crate::jetstream::{Stored, StreamInfo};
 
-/// The time in which a healthy server removes an expired value by itself.
+/// A healthy server removes an expired value within this time.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// The server's time, as it was when the server last described the stream.
+/// The time that the server reported in its latest description of the stream.
 #[derive(Clone, Copy)]
 pub(super) struct ServerClock {
     /// `None` if the server is too old to tell its time. Such a server has no TTLs for single messages either.
