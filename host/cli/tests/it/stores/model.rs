@@ -43,6 +43,8 @@ use crate::support::{AppFile, Reply, full, request, try_send};
 const APPS: [&str; 2] = ["a", "b"];
 const CLIENTS_PER_APP: u64 = 3;
 const EVENTS_PER_SEED: usize = 3;
+/// How often a host sends a request to S3 at most.
+const S3_ATTEMPTS: usize = 4;
 /// How long the server may take to remove what is deleted. The longest delay is the minute for which NATS keeps chunks.
 const CLEANUP_MAX: Duration = Duration::from_secs(120);
 
@@ -154,7 +156,8 @@ fn is_excepted(backend: &str, situation: &str) -> bool {
     let (_, table) = manual.split_once("## Exceptions that servers cause").unwrap();
     table
         .lines()
-        .any(|row| row.starts_with(&format!("| `{backend}` | {situation}")))
+        .filter_map(|row| row.split_once(" | "))
+        .any(|(backends, rest)| backends.contains(&format!("`{backend}`")) && rest.starts_with(situation))
 }
 
 /// The lattice, the server and the two apps.
@@ -276,9 +279,13 @@ routes:
             Workload::Objects => objects::read_all(round).await,
             Workload::Messages => messages::check(round, self.backend, &self.lattice).await,
         }
+
+        // s3s-fs stores an object with a long name and then answers with an error, so the host retries the write.
+        let is_retried = self.backend == Backend::ObjectsOnS3
+            && is_excepted("s3", "The server applies a write or a delete, but");
         round
             .histories
-            .violations()
+            .violations(if is_retried { S3_ATTEMPTS } else { 1 })
             .iter()
             .for_each(|violation| round.violate(violation));
     }

@@ -131,9 +131,12 @@ impl Histories {
     }
 
     /// Describes each history that is not linearizable, with the milliseconds of each operation.
-    pub(super) fn violations(&self) -> Vec<String> {
+    /// A failed write may take effect up to `attempts` times.
+    pub(super) fn violations(&self, attempts: usize) -> Vec<String> {
         let all = self.0.lock();
-        let broken = all.iter().filter(|(_, entries)| !is_linearizable(entries));
+        let broken = all.iter().filter(|(_, entries)| {
+            !(1..=attempts).any(|times| is_linearizable(&repeat_failed(entries, times)))
+        });
         let describe = |((app, name), entries): (&(&str, String), &Vec<Entry>)| {
             let start = entries[0].called;
             let ms = |time: Instant| time.saturating_duration_since(start).as_millis();
@@ -150,6 +153,14 @@ impl Histories {
         };
         broken.map(describe).collect()
     }
+}
+
+/// The history in which each failed write was sent `times` times.
+fn repeat_failed(entries: &[Entry], times: usize) -> Vec<Entry> {
+    entries
+        .iter()
+        .flat_map(|entry| std::iter::repeat_n(*entry, if entry.returned.is_none() { times } else { 1 }))
+        .collect()
 }
 
 fn is_linearizable(entries: &[Entry]) -> bool {
@@ -180,6 +191,24 @@ fn model_rejects_a_deleted_value_that_returns_unless_the_delete_has_failed() {
             std::thread::sleep(std::time::Duration::from_millis(1));
             histories.add("a", "k", Instant::now(), operation, has_succeeded);
         }
-        assert_eq!(histories.violations().len(), violations);
+        assert_eq!(histories.violations(1).len(), violations);
+    }
+}
+
+#[test]
+fn model_lets_a_write_return_after_a_delete_only_if_it_has_failed_and_was_retried() {
+    for (has_written, attempts, violations) in [(false, 1, 1), (false, 2, 0), (true, 2, 1)] {
+        let histories = Histories::default();
+        for (operation, has_succeeded) in [
+            (Operation::Set(1), has_written),
+            (Operation::Read(Some(1)), true),
+            (Operation::Delete, true),
+            (Operation::Read(Some(1)), true),
+        ] {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+            histories.add("a", "k", Instant::now(), operation, has_succeeded);
+        }
+
+        assert_eq!(histories.violations(attempts).len(), violations);
     }
 }
