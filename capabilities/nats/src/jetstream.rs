@@ -554,7 +554,9 @@ async fn change_stream<T: DeserializeOwned>(
     let observed = async {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
+            // An error, such as "stream not found", is a JSON value too.
             if let Ok(found) = info::<serde_json::Value>(connection, stream).await
+                && found["config"].is_object()
                 && is_applied(&found["config"])
             {
                 return serde_json::from_value(found).map_err(|error| Failure::Unreadable(Box::new(error)));

@@ -171,3 +171,55 @@ impl LatticeServers {
         Ok(catalog)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jetstream::{StreamInfo, create_stream};
+
+    /// Regression test: while it waited, a host took the answer "stream not found" for the new stream.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn stream_is_created_although_jetstream_takes_long_to_know_it() {
+        let server = weft_servers::Nats::start("");
+        let servers = LatticeServers::new(LatticeLogin {
+            lattice: "default".to_owned(),
+            urls: vec![server.url()],
+            current_servers: None,
+            auth: Auth::default(),
+            tls: Tls::default(),
+        });
+        let roots = [crate::link::INBOX.to_owned()];
+        let connection = Connection::make(&mut servers.source().unwrap(), &roots)
+            .await
+            .unwrap();
+
+        // This stand-in for JetStream never answers the creation, and knows the stream from the third question on.
+        let client = async_nats::connect(server.url()).await.unwrap();
+        let mut requests = client.subscribe("$JS.API.STREAM.>").await.unwrap();
+        client.flush().await.unwrap();
+        let answer = async {
+            let mut questions = 0;
+            while let Some(request) = futures::StreamExt::next(&mut requests).await {
+                questions += usize::from(request.subject.contains(".INFO."));
+                let answer = match request.subject.split('.').nth(3) {
+                    Some("NAMES") => r#"{"streams":null}"#,
+                    Some("INFO") if questions < 3 => {
+                        r#"{"error":{"code":404,"err_code":10059,"description":"stream not found"}}"#
+                    }
+                    Some("INFO") => r#"{"config":{"name":"late"}}"#,
+                    _ => continue,
+                };
+                client
+                    .publish(request.reply.unwrap(), answer.into())
+                    .await
+                    .unwrap();
+            }
+        };
+
+        let config = serde_json::json!({ "name": "late" });
+        tokio::select! {
+            created = create_stream::<StreamInfo>(&connection, "late", &config) => assert_eq!(created.unwrap().config.name, "late"),
+            () = answer => panic!("the server has stopped"),
+        }
+    }
+}
