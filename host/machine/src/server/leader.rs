@@ -349,8 +349,10 @@ impl ServerState {
                 .peekable();
             servers.peek().is_none() || servers.any(|(name, ..)| situation.check_connected(name).is_ok())
         };
+        // The absence of a revoked host must not count against the host that joins with its name next.
         let candidates = roster.members.iter().filter(|(name, member)| {
             member.role == Role::TemporaryHost
+                && member.stage != Stage::Revoked
                 && !situation.runs(name)
                 && !situation.stores.contains_key(*name)
                 && is_visible(&member.region)
