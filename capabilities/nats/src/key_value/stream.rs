@@ -1,12 +1,11 @@
 //! The stream of a JetStream bucket.
 //!
-//! Deleting a key replaces its value with a marker, which expires. Unlike a purge, that is ordered with other writes, and
-//! it survives a crash of the server (nats-server#8505). When the marker or a value expires, the server must replace it
-//! with another marker. The setting `subject_delete_marker_ttl` makes the server do that.
+//! Deleting a key replaces its value with a marker. Unlike a purge, that is ordered with other writes. The marker never expires,
+//! because a server that crashes gets replaced values back from its files unless a later message hides them (nats-server#8505).
 //!
-//! The server's marker replaces whatever the subject has at that moment. With replicas, that includes a write that was acknowledged
-//! while the marker was being replicated. A replicated stream therefore does not get that setting, and its delete
-//! markers never expire, because a replica that crashes afterwards would get the deleted values back.
+//! With the setting `subject_delete_marker_ttl`, the server replaces an expired value with a marker of its own, which hides earlier
+//! values while it is in the files. That marker replaces whatever the subject has at that moment. With replicas, that includes a
+//! write that was acknowledged while the marker was being replicated. A replicated stream therefore does not get that setting.
 //!
 //! A key is purged instead if the stream cannot have that setting or is full, and while hosts up to 0.3 are present, because
 //! they list markers as keys. JetStream does not notify consumers of a purge. If keys may be watched, a tombstone is
@@ -45,7 +44,7 @@ const STORED_AT: &str = "Nats-Time-Stamp";
 
 /// How long a tombstone is stored for a group that does not take it.
 pub(super) const MARK_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// How long a marker is stored if no watch needs it. The server's own marker then follows for the same time.
+/// How long the server stores its marker for an expired value.
 pub(super) const MARKER_TTL: Duration = Duration::from_secs(20);
 /// How often a value is read from a replica that is behind, and the pause after each attempt.
 const REPLICA_READS_MAX: usize = 8;
@@ -80,7 +79,6 @@ pub(super) struct Known {
     /// Whether reads may go to any replica. This is true only if the stream has a single replica, because a stale
     /// replica would return old values.
     is_alone: bool,
-    is_replicated: bool,
     allows_ttl: bool,
     can_expire: bool,
     markers: Markers,
@@ -102,7 +100,6 @@ impl Known {
         let StreamInfo { config, state, .. } = info;
         Self {
             is_alone: config.is_alone(),
-            is_replicated: config.num_replicas > 1,
             allows_ttl: config.allow_msg_ttl,
             can_expire: config.can_expire_messages(),
             // In a stream with a history, an earlier value would return when the marker expires.
@@ -328,7 +325,7 @@ impl Stream {
         allows_ttl.then_some(()).ok_or(Failure::TooOld)
     }
 
-    /// Tells all hosts that a watch has started, so that their markers wait for it.
+    /// Tells all hosts that a watch has started, so that they leave markers long enough for it.
     pub(super) async fn announce_watch(&self, connection: &Connection) -> Result<(), Failure> {
         let known = *self.known.lock();
         if known.has_watches || known.markers == Markers::Impossible {
@@ -529,12 +526,7 @@ impl Stream {
         }
 
         if known.markers == Markers::On && !self.older_hosts.are_known() {
-            let ttl = if known.has_watches {
-                MARK_AGE_MAX
-            } else {
-                MARKER_TTL
-            };
-            let mut headers = marker(Some(ttl).filter(|_| !known.is_replicated));
+            let mut headers = marker(None);
             if let Some(sequence) = expected {
                 headers.insert(EXPECTED, sequence.to_string());
             }

@@ -153,11 +153,10 @@ impl WatchMember {
 
         let named = self.names.read(&message.subject);
         let is_watched = |key: &str| key.starts_with(&self.watch.prefix);
-        // The server also writes its marker when the marker of a delete expires, which is no change.
-        let is_expiry = message
-            .headers
-            .as_ref()
-            .is_some_and(|headers| headers.get(MARKER).is_some());
+        // An expiry is not notified. It shows as a marker of the server, or as a value that a crash has revived.
+        let is_expiry = message.headers.as_ref().is_some_and(|headers| {
+            headers.get(MARKER).is_some() || has_value(headers) && !stream.is_live(&message)
+        });
 
         let (key, value) = match named.filter(|_| !is_expiry) {
             Some(Named::Key(key)) if is_watched(&key) => {

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
-use weft_capabilities::{KeyUpdate, KeyValue, Swap, conformance};
+use weft_capabilities::{KeyUpdate, KeyValue, Swap, Watch, conformance};
 use weft_nats::OlderHosts;
 use weft_servers::eventually;
 
@@ -177,7 +177,7 @@ mod slow {
 
     /// Regression test: a purged key had its first value again after a crash (nats-server#8505).
     #[tokio::test(flavor = "multi_thread")]
-    async fn removed_key_stays_gone_after_a_crash_also_once_its_marker_has_expired() {
+    async fn removed_key_stays_gone_after_a_crash() {
         let mut server = Nats::start_with_jetstream(NARROW_USER);
         let store = open_at(server.url());
         let narrow = open_at(server.url().replace("//", "//narrow:p@"));
@@ -205,8 +205,11 @@ mod slow {
         ] {
             store.update(&bucket(), key, update).await.unwrap();
         }
-        for left in [4, 2] {
-            eventually("the markers expire", async || messages(&server).await <= left).await;
+        for _ in 0..2 {
+            eventually("the server's marker expires", async || {
+                messages(&server).await <= 4
+            })
+            .await;
             server.kill();
             server.restart();
             // The server notices expired messages about half a second after its start.
@@ -224,6 +227,53 @@ mod slow {
         }
     }
 
+    /// Regression test: a marker expired and its file was removed, while the deleted value stayed in a file with live values.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn deleted_key_stays_gone_after_a_crash_although_an_older_file_has_its_value() {
+        let mut server = Nats::start_with_jetstream("");
+        let store = open(&NatsOptions {
+            timeout: LONG,
+            ..NatsOptions::new(server.url())
+        });
+        let fill = async |key: &str| store.set(&bucket(), key, vec![0; 900_000].into()).await.unwrap();
+        let begin_other_files = async || {
+            for _ in 0..12 {
+                fill("padding").await;
+            }
+        };
+
+        for key in ["deleted", "compared"] {
+            store.set(&bucket(), key, "earlier".into()).await.unwrap();
+        }
+        for number in 0..6 {
+            fill(&format!("live{number}")).await;
+        }
+        begin_other_files().await;
+
+        let client = bare(&server).await;
+        let mut config = ask(&client, "STREAM.INFO.KV_weft", json!({})).await["config"].take();
+        config["subject_delete_marker_ttl"] = 1_000_000_000.into();
+        assert!(ask(&client, "STREAM.UPDATE.KV_weft", config).await["error"].is_null());
+        store.delete(&bucket(), "deleted").await.unwrap();
+        let expected = "earlier".into();
+        store
+            .update(&bucket(), "compared", KeyUpdate::DeleteIf { expected })
+            .await
+            .unwrap();
+
+        // The markers of Weft 0.5 expire after 20 s.
+        for seconds in [0, 23, 0] {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            begin_other_files().await;
+        }
+        server.kill();
+        server.restart();
+
+        let mut keys = listed(&store).await;
+        keys.retain(|key| !key.starts_with("live"));
+        assert_eq!(keys, ["padding"]);
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn expired_key_stays_gone_if_the_server_crashes_after_it_has_saved_its_state() {
         let mut server = Nats::start_with_jetstream(NARROW_USER);
@@ -234,6 +284,13 @@ mod slow {
         };
         store.update(&bucket(), "alive", expiring(3_600)).await.unwrap();
         store.set(&bucket(), "session", "earlier".into()).await.unwrap();
+
+        // The group of this watch has no member until after the crash.
+        let watch = async || store.watch(&bucket(), Watch::new("l", "group")).await;
+        drop(watch().await.unwrap());
+        server.stop();
+        server.restart();
+        retry_while_unavailable(async || store.exists(&bucket(), "alive").await).await;
 
         // The markers expire after a second, so that the test does not wait for them.
         let client = bare(&server).await;
@@ -264,6 +321,11 @@ mod slow {
                 [None]
             );
         }
+
+        // The group has missed the changes of `lock` and `later`.
+        let mut changes = retry_while_unavailable(watch).await;
+        let first = tokio::time::timeout(LONG, changes.next()).await;
+        assert_eq!(first.unwrap().unwrap().key, "later");
 
         let taken = store
             .compare_and_swap(&bucket(), "lock", None, "new".into())

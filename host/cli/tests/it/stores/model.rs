@@ -318,10 +318,7 @@ routes:
                 };
                 let may_revive_expired =
                     matches!(self.backend, Backend::KeysOnNatsCluster | Backend::ReplicatedKeys)
-                        && is_excepted(
-                            "nats",
-                            "A server of a replicated bucket crashes after a key has expired.",
-                        );
+                        && is_excepted("nats", "A server crashes after a key has expired.");
                 if listed
                     .lines()
                     .any(|name| !(name.is_empty() || may_revive_expired && name.starts_with("expiring")))

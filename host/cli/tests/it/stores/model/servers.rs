@@ -314,11 +314,11 @@ impl Server {
                 let Some(states) = stream_states(&servers[0]).await else {
                     return Some("streams that do not answer".to_owned());
                 };
-                let keeps_markers =
-                    servers.len() > 1 && is_excepted("nats", "A key of a replicated bucket is deleted.");
+                let keeps_markers = is_excepted("nats", "A key is deleted.");
                 let mut left = Vec::new();
                 for (name, messages, consumers) in states {
-                    if messages > 0 && !keeps_markers || consumers > APPS.len() {
+                    let may_have_markers = keeps_markers && (servers.len() > 1 || name.starts_with("KV_"));
+                    if messages > 0 && !may_have_markers || consumers > APPS.len() {
                         let first = r#"{"seq": 1, "next_by_subj": ">"}"#;
                         let first = ask(&servers[0], &format!("STREAM.MSG.GET.{name}"), first)
                             .await
