@@ -31,7 +31,7 @@ jobs:
     runs-on: ubuntu-24.04
     # Setup takes some servers from Debian, because Ubuntu's are too old. Full disks and proxies need the right to mount.
     container:
-      image: rust:1.95-trixie
+      image: rust:1.100-trixie
       options: --init --privileged
     timeout-minutes: 120
     steps:
@@ -55,8 +55,8 @@ jobs:
         with:
           path: source
           fetch-depth: 0
-      - run: rustup toolchain install 1.95 --profile minimal
-      - run: cargo +1.95 install --locked --git "file://$GITHUB_WORKSPACE/source" --rev "$GITHUB_SHA" weft
+      - run: rustup toolchain install 1.100 --profile minimal
+      - run: cargo +1.100 install --locked --git "file://$GITHUB_WORKSPACE/source" --rev "$GITHUB_SHA" weft
       - run: weft --version
   # Moves read the catalog, which differs between the oldest and the newest supported Postgres.
   moves:

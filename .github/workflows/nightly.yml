@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The long tests use the tools of all suites, some of which come from Debian.
     container:
-      image: rust:1.95-trixie
+      image: rust:1.100-trixie
       options: --init --privileged
     timeout-minutes: 360
     steps:
@@ -32,7 +32,7 @@ jobs:
   new-seeds:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-trixie
+      image: rust:1.100-trixie
       options: --init --privileged
     timeout-minutes: 180
     steps:

@@ -26,7 +26,7 @@ jobs:
           rustup toolchain install
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/setup-python@v5
         with:
           python-version: "3.12"

@@ -187,7 +187,7 @@ pub fn decode_text(bytes: Vec<u8>) -> Option<String> {
     if !bytes.len().is_multiple_of(2) {
         return None;
     }
-    let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
+    let units = bytes.as_chunks().0.iter().copied().map(unit);
     char::decode_utf16(units).collect::<Result<_, _>>().ok()
 }
 

@@ -1,7 +1,7 @@
 # .gitlab-ci.yml, for a runner in a network with the admin API.
 default:
   # An image with the language's tools.
-  image: node:22
+  image: node:26
   before_script: |
     tools=$(mktemp -d)
     curl -fsSL "$WEFT_ARCHIVE" | tar -xz --strip-components 1 -C "$tools"

@@ -1,5 +1,5 @@
 # The image of a Weft host. The build context is the project's root. See docs/operate/deployment.md for the commands.
-ARG RUST=rust:1.95.0-bookworm
+ARG RUST=rust:1.100.1-bookworm
 ARG BASE=debian:bookworm-slim
 
 FROM ${RUST} AS build

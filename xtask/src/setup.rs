@@ -38,7 +38,7 @@ pub enum Tool {
     Shell,
     /// python3, prlimit and script, which the machine must have
     Utilities,
-    /// Node.js 20 or newer with npm, which the machine must have
+    /// Node.js 26 or newer with npm, which the machine must have
     Node,
     /// User namespaces, which the machine must allow
     Namespaces,

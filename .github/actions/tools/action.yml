@@ -17,7 +17,7 @@ runs:
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - uses: actions/setup-node@v4
       with:
-        node-version: 22
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v2
     - uses: taiki-e/install-action@v2
       with:

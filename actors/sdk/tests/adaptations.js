@@ -31,6 +31,12 @@ test("a patch that does not match names its package once, unless it only saves t
   apply(fileOf("pg-pool", "3.0.0", "index.js"), "this.options.allowExitOnIdle || false");
   apply(fileOf("drizzle-orm", "9.0.0", "utils.js"), "other code");
   checkPatchedFiles([fileOf("express", "5.0.0", "index.js"), fileOf("router", "2.0.0", "lib/layer.js")]);
+  const dispatch = "const matchResult = this.router.match(method, path);";
+  assert.match(apply(fileOf("hono", "5.0.0", "dist/hono-base.js"), dispatch), /noteHono/);
+  assert.match(
+    apply(fileOf("hono", "4.0.0", "dist/hono-base.js"), `add(mergePath(path, "*"), handler); ${dispatch}`),
+    /weftMount.*noteHono/s,
+  );
   assert.equal(mock.callCount(), 0);
 
   apply(fileOf("hono", "9.0.0", "dist/hono-base.js"), "other code");

@@ -154,8 +154,6 @@ const withoutRuntime = {
 const folder = fileURLToPath(new URL("..", import.meta.url));
 const stdin = { contents: JAVASCRIPT, resolveDir: folder };
 const { outputFiles } = await build({ stdin, bundle: true, format: "esm", write: false, plugins: [withoutRuntime] });
-// Node.js 20 lacks this function.
-Promise.withResolvers ??= () => ({ promise: Promise.resolve(), resolve() {} });
 const { default: inJavaScript } = await import(`data:text/javascript,${encodeURIComponent(outputFiles[0].text)}`);
 
 const options = { cwd: folder, input: JSON.stringify(CASES), encoding: "utf8" };

@@ -45,9 +45,7 @@ impl Counts {
     /// Counts `len` bytes if there is room for them. An empty queue accepts an item of any size.
     fn try_add(&self, len: usize) -> bool {
         let with = |bytes| (bytes == 0 || bytes + len <= QUEUE_BYTES_MAX).then_some(bytes + len);
-        let added = self
-            .bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, with);
+        let added = self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, with);
         added.is_ok()
     }
 

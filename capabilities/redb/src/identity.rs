@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use redb::{DatabaseError, ReadableDatabase, TableError};
+use redb::{DatabaseError, ReadableDatabase, ReadableTable as _, TableError};
 
 use crate::tables::{FORMAT_EXPIRING, META};
 use crate::{RedbOptions, builder, make, prepare};

@@ -21,7 +21,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use redb::{Builder, Database, ReadableDatabase, StorageBackend, TableError};
+use redb::{Builder, Database, ReadableDatabase, ReadableTable as _, StorageBackend, TableError};
 use weft_capabilities::KeyValueError;
 use weft_capabilities::ordered::{Ordered, Watchers, Write, Written};
 

@@ -79,7 +79,7 @@ pub(crate) fn of_statement(error: Error) -> SqlError {
     match &error {
         Error::SqliteFailure(code, _) | Error::SqlInputError { error: code, .. } => match code.code {
             ErrorCode::ConstraintViolation => SqlError::Constraint {
-                kind: constraint(code.extended_code, &message),
+                kind: constraint(code.extended_code.get(), &message),
                 message,
             },
             ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => SqlError::Busy,

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use rusqlite::types::{ToSqlOutput, Value, ValueRef};
+use rusqlite::types::ValueRef;
 use rusqlite::{Row, Statement};
 use weft_capabilities::sql::execution::{Effect, Output};
 use weft_capabilities::sql::tables::verb;
@@ -235,14 +235,14 @@ fn wrong_params(message: String) -> SqlError {
     SqlError::Syntax { message }
 }
 
-pub(crate) fn to_sqlite(value: &SqlValue) -> ToSqlOutput<'_> {
+pub(crate) fn to_sqlite(value: &SqlValue) -> ValueRef<'_> {
     match value {
-        SqlValue::Null => ToSqlOutput::Owned(Value::Null),
-        SqlValue::Boolean(value) => ToSqlOutput::Owned(Value::Integer((*value).into())),
-        SqlValue::Integer(value) => ToSqlOutput::Owned(Value::Integer(*value)),
-        SqlValue::Real(value) => ToSqlOutput::Owned(Value::Real(*value)),
-        SqlValue::Text(text) => ToSqlOutput::Borrowed(ValueRef::Text(text.as_bytes())),
-        SqlValue::Blob(bytes) => ToSqlOutput::Borrowed(ValueRef::Blob(bytes)),
+        SqlValue::Null => ValueRef::Null,
+        SqlValue::Boolean(value) => ValueRef::Integer((*value).into()),
+        SqlValue::Integer(value) => ValueRef::Integer(*value),
+        SqlValue::Real(value) => ValueRef::Real(*value),
+        SqlValue::Text(text) => ValueRef::Text(text.as_bytes()),
+        SqlValue::Blob(bytes) => ValueRef::Blob(bytes),
     }
 }
 

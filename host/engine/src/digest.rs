@@ -47,11 +47,8 @@ impl FromStr for Digest {
             return Err(error());
         }
         let mut bytes = [0; 32];
-        for (byte, pair) in std::iter::zip(&mut bytes, digits.chunks_exact(2)) {
-            *byte = match pair {
-                [high, low] => (nibble(*high).ok_or_else(error)? << 4) | nibble(*low).ok_or_else(error)?,
-                _ => return Err(error()),
-            };
+        for (byte, [high, low]) in std::iter::zip(&mut bytes, digits.as_chunks().0) {
+            *byte = (nibble(*high).ok_or_else(error)? << 4) | nibble(*low).ok_or_else(error)?;
         }
         Ok(Self(bytes))
     }

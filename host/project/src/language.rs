@@ -289,7 +289,7 @@ impl Language {
             ],
             Self::Js | Self::Ts => &[(
                 "command -v npm && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'",
-                "Node.js 20 or newer with npm is missing: install it, on Debian 13 with `apt-get install nodejs npm`, or from https://nodejs.org",
+                "Node.js 26 or newer with npm is missing: install it from https://nodejs.org",
             )],
             Self::Python => &[(
                 "python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))'",

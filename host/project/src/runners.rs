@@ -66,7 +66,7 @@ pub struct Plan {
 /// The project's script would succeed without running this test.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "`node --test` would skip {}: name it NAME.test.js, or NAME.test.ts with Node.js 22.18 or newer; or change the script \
+    "`node --test` would skip {}: name it NAME.test.js or NAME.test.ts, or change the script \
      `test` in package.json to a command that runs it",
     .0.display()
 )]

@@ -92,7 +92,7 @@ impl Rate {
         // `after` always returns a value, so this does not fail.
         let _ = self
             .paid_until
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, after);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, after);
     }
 
     /// Takes `amount`, or counts a refusal.

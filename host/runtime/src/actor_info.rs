@@ -145,7 +145,7 @@ impl Rate {
         let second = START.elapsed().as_secs() << 32;
         let taken = self
             .window
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |window| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |window| {
                 let count = if window & !COUNT == second {
                     window & COUNT
                 } else {

@@ -295,13 +295,13 @@ impl Monitoring {
 
     async fn measure(&self) {
         let mut measured = Measured::default();
-        for tick in 0.. {
+        for tick in (0..TICKS_PER_ROUND).cycle() {
             let began = Instant::now();
             let cpu_before = process_cpu_time();
             tokio::time::sleep(TICK).await;
             let cpu_used = process_cpu_time().saturating_sub(cpu_before);
             measured.processors_used = Some(cpu_used.div_duration_f64(began.elapsed()));
-            let is_round = tick % TICKS_PER_ROUND == 0;
+            let is_round = tick == 0;
             self.measure_stores(&mut measured.stores, is_round).await;
 
             if let Some(mesh) = &self.status.mesh {

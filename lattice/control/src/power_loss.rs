@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 /// The unit of atomic writes, in bytes. It is smaller than a redb page, so that pages can be torn.
 const SECTOR_LEN: usize = 512;
@@ -165,22 +165,22 @@ impl State {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let state = self.lock();
         state.powered()?;
         Ok(state.seen.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.lock();
         state.powered()?;
         let offset = in_memory(offset)?;
         let bytes = state.seen.get(offset..offset + out.len());
-        out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(bytes.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.lock();
         let len = in_memory(len)?;
         let (reaches, done) = state.step();
@@ -188,10 +188,10 @@ impl StorageBackend for Disk {
             resize(&mut state.seen, len);
             state.unsynced.push(Write::Len(len));
         }
-        done
+        Ok(done?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.lock();
         state.step().1?;
         state.syncs_waiting += 1;
@@ -209,7 +209,7 @@ impl StorageBackend for Disk {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.lock();
         let offset = in_memory(offset)?;
         let (reaches, done) = state.step();
@@ -220,7 +220,7 @@ impl StorageBackend for Disk {
                 data: data.to_vec(),
             });
         }
-        done
+        Ok(done?)
     }
 }
 

@@ -21,14 +21,14 @@ impl RetryBudget {
     pub(super) fn called(&self) {
         let more = |saved| (saved < SAVED_MAX).then(|| saved + 1);
         // An error means that the budget is full already.
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+        let _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, more);
     }
 
     /// Whether one more retry is allowed. If so, it is charged.
     pub(super) fn try_retry(&self) -> bool {
         let less = |saved: u32| saved.checked_sub(RETRY);
         self.0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, less)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, less)
             .is_ok()
     }
 }

@@ -446,7 +446,7 @@ impl Client {
         let _in_flight = row.peer.begin(request.sent_ms, long_poll);
         let mut cancel = Cancel {
             client: self,
-            peer: Some(&row.peer).filter(|_| is_host),
+            peer: is_host.then_some(&row.peer),
             id: request.id,
         };
 

@@ -15,8 +15,8 @@ use crate::sh;
 
 const INSTALL_LIMIT: Duration = Duration::from_secs(10 * 60);
 const VERSION_LIMIT: Duration = Duration::from_secs(20);
-const NODE_MAJOR_MIN: u32 = 20;
-const NODE: &str = "Install Node.js 20 or later with npm (Debian 13: `sudo apt-get install nodejs npm`; elsewhere, see https://nodejs.org/en/download)";
+const NODE_MAJOR_MIN: u32 = 26;
+const NODE: &str = "Install Node.js 26 or later with npm from https://nodejs.org/en/download";
 /// The files that define an installation.
 const FILES: [&str; 4] = ["package.json", "package-lock.json", ".npmrc", "build.mjs"];
 

@@ -132,7 +132,7 @@ fn update<T>(
         let (value, expires_ms, now): (Vec<u8>, Option<u64>, u64) = row.unwrap_or((Vec::new(), Some(0), 0));
 
         let ttl_ms = expires_ms.map(|at| at.saturating_sub(now));
-        let before = Some(Entry { value, ttl_ms }).filter(|_| ttl_ms != Some(0));
+        let before = (ttl_ms != Some(0)).then_some(Entry { value, ttl_ms });
         let mut after = before.clone();
         let result = change(&mut after);
 

@@ -63,6 +63,7 @@ Object.assign(Readable, { fromWeb: readableFromWeb, toWeb: readableToWeb });
 Object.assign(Writable, { fromWeb: writableFromWeb, toWeb: writableToWeb });
 Object.assign(Duplex, {
   fromWeb: ({ readable, writable }: ReadableWritablePair, options?: object) =>
+    // @ts-expect-error The types of Node.js omit that a pair of its own streams is accepted too.
     Duplex.from({ readable: readableFromWeb(readable, options), writable: writableFromWeb(writable, options) }),
   toWeb: (both: streams.Duplex) => ({ readable: readableToWeb(both), writable: writableToWeb(both) }),
 });

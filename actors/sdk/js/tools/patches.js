@@ -41,6 +41,18 @@ const ofOtel = (file, edit) => ({
 
 const WITHOUT_ROUTES = "traces and metrics do not name the app's routes";
 
+const AS_MOUNT = "Object.assign($&, { weftMount: true })";
+
+/** @type {Edit} */
+function withHonoRoutes(text) {
+  const match = /const matchResult = this\.router\.match\(method, path\);/;
+  if (!match.test(text)) return text;
+
+  // Hono 5 has no method `mount`, so this part need not match.
+  const marked = text.replace(/(?<=mergePath\)?\(path, "\*"\), )handler(?=\))/, AS_MOUNT);
+  return using(match, "$& NAME(matchResult, path);", "noteHono", "runtime/routes.ts")(marked);
+}
+
 /** @type {Edit} */
 const withOwnConnection = (text) =>
   /\bmodule\.exports = Connection\b/.test(text)
@@ -55,17 +67,14 @@ export const PATCHES = [
   ofOtel("metrics/NoopMeterProvider", using(/new NoopMeterProvider\(\)/, "NAME", "provider", "otel/meter.ts")),
   {
     file: /node_modules\/hono\/dist\/(cjs\/)?hono-base\.js$/,
-    edits: [
-      replacing(/(mergePath\)?\(path, "\*"\), )handler\)/, "$1Object.assign(handler, { weftMount: true }))"),
-      using(
-        /const matchResult = this\.router\.match\(method, path\);/,
-        "$& NAME(matchResult, path);",
-        "noteHono",
-        "runtime/routes.ts",
-      ),
-    ],
+    edits: [withHonoRoutes],
     loss: WITHOUT_ROUTES,
     loadedBy: /node_modules\/hono\/dist\/(cjs\/)?index\.js$/,
+  },
+  {
+    file: /node_modules\/hono\/dist\/(cjs\/)?middleware\/mount\/index\.js$/,
+    edits: [replacing(/(?<=return )async \(c, next\) => \{[^]*?await next\(\);\s*\}/, AS_MOUNT)],
+    loss: "traces and metrics do not name the routes of a mounted app",
   },
   {
     file: /node_modules\/(express\/lib\/router|router\/lib)\/layer\.js$/,

@@ -166,7 +166,7 @@ async fn nats_listing_of_several_pages_has_each_container_once_during_changes() 
     let passing = {
         let store = store.clone();
         async move {
-            for n in 0.. {
+            for n in 0..u32::MAX {
                 // These sort before all others.
                 let passing = Container::scoped("a", "a", &n.to_string()).unwrap();
                 store.create_container(&passing).await.unwrap();

@@ -11,7 +11,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use redb::backends::FileBackend;
-use redb::{Database, StorageBackend, TableDefinition};
+use redb::{BackendError, Database, StorageBackend, TableDefinition};
 use weft_capabilities::{Bucket, KeyValue, KeyValueError, conformance};
 use weft_redb::{OpenError, RedbKeyValue, RedbOptions};
 
@@ -138,30 +138,30 @@ struct OnFullDisk {
 }
 
 impl StorageBackend for OnFullDisk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         if self.is_full.load(Ordering::Relaxed) && len > self.file.len()? {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         self.file.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.file.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 }
@@ -178,7 +178,7 @@ async fn redb_store_on_a_full_disk_stays_readable_and_recovers() {
         let mut options = fs::OpenOptions::new();
         let options = options.read(true).write(true).create(true).truncate(false);
         OnFullDisk {
-            file: FileBackend::new(options.open(&path).unwrap()).unwrap(),
+            file: FileBackend::new(options.open(&path).unwrap()),
             is_full: told.clone(),
         }
     };

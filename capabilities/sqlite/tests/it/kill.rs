@@ -23,7 +23,7 @@ async fn write_until_killed(path: &Path) {
     database.begin(None).await.unwrap().rollback().await.unwrap();
     Sql::execute(&database, create, Vec::new(), None).await.unwrap();
     let mut out = std::io::stdout();
-    for n in 1.. {
+    for n in 1..i64::MAX {
         let mut transaction = database.begin(None).await.unwrap();
         for half in [2 * n - 1, 2 * n] {
             let insert = "INSERT INTO t VALUES ($1)";

@@ -151,9 +151,9 @@ impl HostArgs {
     /// Returns the data folder, if the flags name one and it contains a control store. Used to make changes while the
     /// host is stopped.
     pub(crate) fn stopped(&self) -> Option<&Path> {
-        let folder =
-            Some(self.0.data.as_path()).filter(|_| !self.is_over_nats() && self.0.server.is_none())?;
-        folder.join("control.redb").exists().then_some(folder)
+        let is_local = !self.is_over_nats() && self.0.server.is_none();
+        let folder = self.0.data.as_path();
+        (is_local && folder.join("control.redb").exists()).then_some(folder)
     }
 
     /// Whether the command connects to a lattice over NATS, not to a host on this machine.

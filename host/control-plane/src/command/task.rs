@@ -79,7 +79,7 @@ impl ProcessTask {
         };
         tokio::select! {
             () = work => {}
-            never = self.observe_serving() => match never {},
+            never = self.observe_serving() => never,
         }
     }
 
@@ -357,9 +357,9 @@ impl ProcessTask {
     }
 
     /// Checks the serving process for as long as this is polled. An earlier task may have started that process.
-    async fn observe_serving(&self) -> std::convert::Infallible {
+    async fn observe_serving(&self) -> ! {
         let Some(serving) = &self.serving else {
-            return std::future::pending().await;
+            std::future::pending().await
         };
         loop {
             sleep(CHECK_PAUSE_MAX).await;

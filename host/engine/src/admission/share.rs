@@ -21,7 +21,7 @@ impl CommonSlots {
     fn take(&self) -> bool {
         let taken = self
             .0
-            .fetch_update(SeqCst, SeqCst, |free| (free > 0).then(|| free - 1));
+            .try_update(SeqCst, SeqCst, |free| (free > 0).then(|| free - 1));
         taken.is_ok()
     }
 
@@ -152,7 +152,7 @@ impl ActorSlots {
     }
 
     pub(super) fn take(&self) -> bool {
-        let taken = self.used.fetch_update(SeqCst, SeqCst, |used| {
+        let taken = self.used.try_update(SeqCst, SeqCst, |used| {
             (used < self.most.load(SeqCst)).then(|| used + 1)
         });
         taken.is_ok()

@@ -97,7 +97,7 @@ impl Ticker {
         if ticks.is_multiple_of(QUIET_TICKS) {
             let _ = self
                 .state
-                .fetch_update(Relaxed, Relaxed, |state| Some(ASLEEP.min(state + 1)));
+                .try_update(Relaxed, Relaxed, |state| Some(ASLEEP.min(state + 1)));
         }
         self.state.load(Relaxed) == ASLEEP
     }

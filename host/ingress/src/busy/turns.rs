@@ -116,7 +116,7 @@ impl Turns {
     /// Changes the number of free turns without the lock, if that is possible.
     fn try_add(&self, turns: isize) -> bool {
         let added = |free: usize| free.checked_add_signed(turns).filter(|_| free != CONTENDED);
-        self.free.fetch_update(AcqRel, Acquire, added).is_ok()
+        self.free.try_update(AcqRel, Acquire, added).is_ok()
     }
 
     fn with_queue<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {

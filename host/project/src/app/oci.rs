@@ -58,7 +58,7 @@ pub struct Registries {
 #[error("failed to {act} {reference}: {problem}")]
 pub struct OciError {
     act: &'static str,
-    reference: Reference,
+    reference: Box<Reference>,
     #[source]
     problem: Problem,
 }
@@ -200,7 +200,7 @@ pub async fn pull(reference: &Reference, registries: &Registries) -> Result<Comp
     let pulled = try_pull(reference, registries).await;
     pulled.map_err(|problem| OciError {
         act: "pull",
-        reference: reference.clone(),
+        reference: Box::new(reference.clone()),
         problem,
     })
 }
@@ -270,7 +270,7 @@ pub async fn push(
     let pushed = try_push(component, reference, registries).await;
     let digest = pushed.map_err(|problem| OciError {
         act: "push to",
-        reference: reference.clone(),
+        reference: Box::new(reference.clone()),
         problem,
     })?;
     Ok(Reference {

@@ -51,7 +51,7 @@ pub(super) async fn enforce(progress: &Progress, folder: &Path, servers: Option<
 }
 
 fn size_of(folder: PathBuf) -> u64 {
-    use std::os::unix::fs::MetadataExt as _;
+    use walkdir::os::unix::MetadataExt as _;
     let files = WalkDir::new(folder)
         .into_iter()
         .filter_map(|entry| entry.ok()?.metadata().ok());

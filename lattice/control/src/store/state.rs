@@ -154,7 +154,7 @@ pub(super) fn origin(db: &Database, id: &str) -> Result<Origin> {
 }
 
 fn origin_in(txn: &ReadTransaction) -> Result<Origin> {
-    let store = txn.open_table(NAMES)?.get(STORE)?;
+    let store = txn.open_table(NAMES)?.get_owned(STORE)?;
     let mut epochs = Vec::new();
     for row in txn.open_table(EPOCHS)?.iter()? {
         let (after, epoch) = row?;
@@ -317,7 +317,7 @@ pub(super) fn range(
     let entries: ReadOnlyTable<&str, (u64, &[u8])> = txn.open_table(ENTRIES)?;
     let mut found = Vec::new();
     for row in entries
-        .range::<&str>((start, Bound::Unbounded))?
+        .range((start, Bound::Unbounded))?
         .take(limit.min(RANGE_LEN_MAX))
     {
         let (key, value) = row?;
@@ -353,7 +353,7 @@ pub(super) fn home(db: &Database) -> Result<String> {
 }
 
 fn home_in(txn: &ReadTransaction) -> Result<String> {
-    let home = txn.open_table(NAMES)?.get(HOME)?;
+    let home = txn.open_table(NAMES)?.get_owned(HOME)?;
     Ok(home.map_or_else(String::new, |home| home.value().to_owned()))
 }
 
@@ -635,7 +635,7 @@ pub(super) fn answers_after(
     let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
     let mut found = Vec::new();
     let mut len = 0;
-    for row in order.range::<u64>((begin, Bound::Unbounded))? {
+    for row in order.range((begin, Bound::Unbounded))? {
         let (number, id) = row?;
         let Some(answer) = answers.get(id.value())? else {
             continue;
@@ -667,7 +667,7 @@ pub(super) fn entries_after(
     let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
     let mut found = Vec::new();
     let mut len = 0;
-    for row in entries.range::<&str>((begin, Bound::Unbounded))? {
+    for row in entries.range((begin, Bound::Unbounded))? {
         let (key, value) = row?;
         let entry = entry(key.value(), value.value());
         len += ROW_OVERHEAD + entry.key.len() + entry.value.len();

@@ -75,7 +75,7 @@ function withoutWarning() {
   });
 }
 
-/** This function runs in the page. @param {[string, RequestInit]} request */
+/** This function runs in the page. @param {[string, Omit<RequestInit, "body" | "signal">]} request */
 async function fetchInPage([url, init]) {
   const reply = await fetch(url, { ...init, cache: "no-store" }).catch(() => undefined);
   const headers = Object.fromEntries(reply?.headers ?? []);
@@ -113,7 +113,10 @@ function clientOf(page, port, { names, target, path: pattern }) {
     };
     return page.evaluate(
       fetchInPage,
-      /** @type {[string, RequestInit]} */ ([`http://${host}:${port}${path}${rest}`, { method, headers }]),
+      /** @type {[string, Omit<RequestInit, "body" | "signal">]} */ ([
+        `http://${host}:${port}${path}${rest}`,
+        { method, headers },
+      ]),
     );
   };
   const [base, login] = [`${SITE}:${port}${path}`, `access_token=${needs.token}`];

@@ -242,10 +242,11 @@ END"#;
 
 const HONO_MOUNTS: &str = r#"cat >api/app.js <<'END'
 import { Hono } from 'hono';
+import { mount } from 'hono/mount';
 const [app, shelves, items] = [new Hono(), new Hono(), new Hono()];
 items.all('/items/:id', (c, next) => (c.req.method === 'GET' ? c.text('found') : next()));
-shelves.mount('/', items.fetch, { replaceRequest: false });
-app.use((_, next) => next()).mount('/shelves/:shelf', shelves.fetch);
+shelves.all('/*', mount(items.fetch, { replaceRequest: false }));
+app.use((_, next) => next()).all('/shelves/:shelf/*', mount(shelves.fetch));
 export default app;
 END"#;
 

@@ -21,7 +21,7 @@ pub(crate) async fn beside_host_of_level(lattice: &Lattice, level: u32, work: im
         .heartbeat("eu", address.as_str())
         .unwrap();
     let heartbeats = async {
-        for number in 1.. {
+        for number in 1..u64::MAX {
             let heartbeat = Heartbeat {
                 address: address.clone(),
                 number,

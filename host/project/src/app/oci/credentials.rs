@@ -150,8 +150,8 @@ impl File {
             let below = key.split_once('/').filter(|_| !key.contains("://"));
             let below = below.map_or("", |(_, path)| path.trim_end_matches('/'));
             let fits = matches!(below, "" | "v1" | "v2") || repository.starts_with(&format!("{below}/"));
-            Some((below.len(), entry.login()?))
-                .filter(|_| fits && canonical(key) == canonical(&reference.registry))
+            let is_for_registry = canonical(key) == canonical(&reference.registry);
+            (fits && is_for_registry).then_some((below.len(), entry.login()?))
         });
         fitting.max_by_key(|(len, _)| *len).map(|(_, login)| login)
     }

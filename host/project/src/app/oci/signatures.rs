@@ -66,7 +66,7 @@ pub async fn fetch(
 
     fetched.await.map_err(|problem| OciError {
         act: "fetch the signatures of",
-        reference: reference.clone(),
+        reference: Box::new(reference.clone()),
         problem,
     })
 }

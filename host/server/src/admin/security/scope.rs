@@ -69,7 +69,7 @@ pub(crate) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Re
             ));
         }
         Role::NamespaceDeployer(namespace) => (namespace.as_str(), None),
-        Role::AppDeployer(app) => (app.namespace(), Some(app.as_str()).filter(|_| !reads)),
+        Role::AppDeployer(app) => (app.namespace(), (!reads).then_some(app.as_str())),
     };
     for (header, name) in [(NAMESPACE, namespace)]
         .into_iter()
