@@ -16,4 +16,4 @@ mkdir .apps/checkout && cp -r ../examples/checkout/front ../examples/checkout/te
 eslint .apps
 prettier --check --log-level warn .apps
 flags="--strict --noEmit --checkJs --skipLibCheck --allowImportingTsExtensions --target es2022 --module preserve"
-tsc --ignoreConfig $flags --lib esnext,dom,dom.iterable node_modules/.wit/types/wit.d.ts .apps/node_modules/types/*.d.ts .apps/*/app.?s
+tsc --ignoreConfig --types node $flags --lib esnext,dom,dom.iterable node_modules/.wit/types/wit.d.ts .apps/node_modules/types/*.d.ts .apps/*/app.?s

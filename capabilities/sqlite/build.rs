@@ -44,6 +44,8 @@ fn main() -> Result<(), &'static str> {
     for option in OPTIONS {
         build.define(option, "1");
     }
+    // Newer versions of SQLite would let a statement map 64 GiB of a file.
+    build.define("SQLITE_MAX_MMAP_SIZE", "0x7fff0000");
     // Without optimization, SQLite is several times slower, and needs more stack than a guest's fiber is sure to have.
     if env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
         build.opt_level(1);

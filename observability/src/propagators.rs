@@ -89,7 +89,7 @@ impl Propagators {
 
     /// Writes the context of an outgoing request. Baggage that the request already has is kept.
     pub(crate) fn inject(self, trace: Option<&TraceContext>, baggage: Option<&str>, headers: &mut HeaderMap) {
-        if let Some(value) = baggage.and_then(|baggage| HeaderValue::from_str(baggage).ok()) {
+        if let Some(value) = baggage.and_then(|baggage| HeaderValue::from_bytes(baggage.as_bytes()).ok()) {
             headers.entry(BAGGAGE).or_insert(value);
         }
         let Some(trace) = trace else { return };

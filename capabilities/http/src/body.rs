@@ -6,7 +6,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Version;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -25,7 +24,6 @@ const LINGER: Duration = Duration::from_secs(5);
 /// request was sent completely.
 pub struct ResponseBody {
     incoming: Option<Incoming>,
-    is_http2: bool,
     between_bytes: Duration,
     /// Runs while the next piece is awaited.
     pause: Option<Pin<Box<Sleep>>>,
@@ -42,22 +40,17 @@ pub(crate) struct Exchange {
     pub(crate) tasks: TaskTracker,
 }
 
-/// Whether a body of HTTP/2 that has no further frames lacks its end. hyper reports a stream that was reset with the code
-/// `NO_ERROR` like a complete stream, and proxies send that code when their own source fails.
-pub fn is_cut_short(ended: &Incoming) -> bool {
-    !ended.is_end_stream() && ended.size_hint().exact() != Some(0)
+/// Whether `error` only replaces the end of a body. A server may reset its stream with `NO_ERROR` after all announced bytes, but
+/// proxies also send that code when their own source fails.
+fn is_complete_despite(error: &hyper::Error, body: &Incoming) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<h2::Error>());
+    cause.and_then(h2::Error::reason) == Some(h2::Reason::NO_ERROR) && body.size_hint().exact() == Some(0)
 }
 
 impl ResponseBody {
-    pub(crate) fn new(
-        incoming: Incoming,
-        version: Version,
-        between_bytes: Duration,
-        exchange: Exchange,
-    ) -> Self {
+    pub(crate) fn new(incoming: Incoming, between_bytes: Duration, exchange: Exchange) -> Self {
         let mut this = Self {
             incoming: Some(incoming),
-            is_http2: version == Version::HTTP_2,
             between_bytes,
             pause: None,
             exchange,
@@ -135,7 +128,7 @@ impl Body for ResponseBody {
         };
         if let Poll::Ready(frame) = Pin::new(&mut *incoming).poll_frame(context) {
             let frame = match frame {
-                None if is_cut_short(incoming) && self.is_http2 => Some(Err(HttpError::ConnectionTerminated)),
+                Some(Err(error)) if is_complete_despite(&error, incoming) => None,
                 frame => frame.map(|frame| frame.map_err(HttpError::from)),
             };
 

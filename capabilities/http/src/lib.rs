@@ -35,7 +35,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_tls::Identity;
 
 use crate::body::Exchange;
-pub use crate::body::{ResponseBody, is_cut_short};
+pub use crate::body::ResponseBody;
 use crate::connect::{Connector, Sender, through};
 pub use crate::error::HttpError;
 pub use crate::policy::{AllowAll, AllowList, Allowed, HostPattern, Policy, Verdict};
@@ -388,8 +388,7 @@ impl HttpClient {
             sent,
             tasks: self.0.tasks.clone(),
         };
-        let version = response.version();
-        response.map(|incoming| ResponseBody::new(incoming, version, options.between_bytes_timeout, exchange))
+        response.map(|incoming| ResponseBody::new(incoming, options.between_bytes_timeout, exchange))
     }
 }
 

@@ -101,6 +101,9 @@ pub(crate) fn of_statement(error: Error) -> SqlError {
                 source: Box::new(error),
             },
         },
+        Error::Empty => SqlError::Syntax {
+            message: "the statement is empty".to_owned(),
+        },
         Error::MultipleStatement => SqlError::Syntax {
             message: "the SQL contains more than one statement; run each separately".to_owned(),
         },

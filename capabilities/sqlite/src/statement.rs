@@ -120,12 +120,6 @@ pub(crate) fn run(
     statement: &mut Statement<'_>,
     call: &Call,
 ) -> Result<Output, Failed> {
-    if statement.column_count() == 0
-        && statement.readonly()
-        && statement.expanded_sql().is_none_or(|s| s.is_empty())
-    {
-        return Err(empty().into());
-    }
     bind(statement, &call.params)?;
     if needs_undo(connection, statement, &call.statement)? {
         all_or_nothing(connection, || step_to_end(connection, statement, call.effect))
@@ -183,12 +177,6 @@ fn step_to_end(
             let rows_affected = if changed { connection.sqlite.changes() } else { 0 };
             Ok(Output::Executed(Executed { rows_affected }))
         }
-    }
-}
-
-fn empty() -> SqlError {
-    SqlError::Syntax {
-        message: "the statement is empty".to_owned(),
     }
 }
 

@@ -19,7 +19,6 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::sync::DropGuard;
 use wasmtime_wasi_http::Error;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
-use weft_http::is_cut_short;
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::invocation::Invocation;
 
@@ -48,7 +47,7 @@ pub struct RequestBody {
 /// Where a request's body comes from.
 enum Source {
     /// A client's connection.
-    Client(Incoming, Version),
+    Client(Incoming),
     /// Another host, which applies the limits to its client.
     Host(UnsyncBoxBody<Bytes, Error>),
 }
@@ -77,11 +76,7 @@ impl RequestBody {
     pub fn new(inner: Incoming, actor: Arc<ActorInfo>, limits: &IngressLimits, version: Version) -> Self {
         let has_length = inner.size_hint().exact().is_some();
         let pause = (version != Version::HTTP_2).then_some(limits.body_pause);
-        Self::of(
-            Source::Client(inner, version),
-            actor,
-            Rate::new(limits, has_length, pause),
-        )
+        Self::of(Source::Client(inner), actor, Rate::new(limits, has_length, pause))
     }
 
     /// A body from another host, which applies the limits to its client.
@@ -227,13 +222,8 @@ impl RequestBody {
 
         let polled = match &mut self.inner {
             // hyper ends a body of announced length only when its connection is polled again, and fails it if that has closed.
-            Source::Client(body, _) if body.is_end_stream() => Poll::Ready(None),
-            Source::Client(body, version) => match Pin::new(&mut *body).poll_frame(cx) {
-                Poll::Ready(None) if *version == Version::HTTP_2 && is_cut_short(body) => {
-                    Poll::Ready(Some(Err(Error::ConnectionTerminated)))
-                }
-                polled => polled.map_err(Error::Hyper),
-            },
+            Source::Client(body) if body.is_end_stream() => Poll::Ready(None),
+            Source::Client(body) => Pin::new(body).poll_frame(cx).map_err(Error::Hyper),
             Source::Host(body) => Pin::new(body).poll_frame(cx),
         };
 
@@ -288,7 +278,7 @@ impl Body for RequestBody {
     fn is_end_stream(&self) -> bool {
         match &self.inner {
             _ if self.peeked.is_some() => false,
-            Source::Client(body, _) => body.is_end_stream(),
+            Source::Client(body) => body.is_end_stream(),
             Source::Host(body) => body.is_end_stream(),
         }
     }
@@ -296,7 +286,7 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         match &self.inner {
             _ if self.peeked.is_some() => SizeHint::default(),
-            Source::Client(body, _) => body.size_hint(),
+            Source::Client(body) => body.size_hint(),
             Source::Host(body) => body.size_hint(),
         }
     }

@@ -163,7 +163,7 @@ impl Peer {
             list.push_str(", ");
         }
         list.push_str(&self.address_text);
-        HeaderValue::from_str(&list).unwrap_or_else(|_| self.address.clone())
+        HeaderValue::from_bytes(list.as_bytes()).unwrap_or_else(|_| self.address.clone())
     }
 }
 

@@ -131,7 +131,7 @@ impl HttpsRules {
             "insecure",
             "this host serves only HTTPS",
         );
-        Err(match HeaderValue::try_from(location) {
+        Err(match HeaderValue::try_from(location.into_bytes()) {
             Ok(location) => refusal.with(LOCATION, location),
             Err(_) => refusal,
         })

@@ -33,7 +33,7 @@ pub(super) fn set(head: &mut Parts, route: &Route, client: SocketAddr, is_secure
     let mut set = |name: &str, value: &str| {
         if let (Ok(name), Ok(value)) = (
             HeaderName::try_from(format!("spin-{name}")),
-            HeaderValue::from_str(value),
+            HeaderValue::from_bytes(value.as_bytes()),
         ) {
             head.headers.insert(name, value);
         }

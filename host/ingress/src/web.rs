@@ -300,7 +300,7 @@ impl Exchange<'_> {
             let location = paths::location(&to, paths::below(route, uri.path()), uri.query());
             response
                 .headers_mut()
-                .extend(HeaderValue::try_from(location).map(|location| (LOCATION, location)));
+                .extend(HeaderValue::try_from(location.into_bytes()).map(|location| (LOCATION, location)));
             return response;
         }
 

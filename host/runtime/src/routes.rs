@@ -88,7 +88,10 @@ fn strip_prefix(prefix: &str, uri: &mut Uri, headers: &mut HeaderMap) {
     };
     let mut parts = uri.clone().into_parts();
     // Both parts of a valid path are valid, so that this does not fail.
-    if let (Ok(rest), Ok(prefix)) = (PathAndQuery::try_from(rest), HeaderValue::from_str(prefix)) {
+    if let (Ok(rest), Ok(prefix)) = (
+        PathAndQuery::try_from(rest),
+        HeaderValue::from_bytes(prefix.as_bytes()),
+    ) {
         parts.path_and_query = Some(rest);
         if let Ok(rewritten) = Uri::from_parts(parts) {
             *uri = rewritten;

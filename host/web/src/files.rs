@@ -218,7 +218,9 @@ impl FileServer {
         let prefix = &uri.path()[..uri.path().len() - rest.len()];
         let in_site = if rest.is_empty() { "/" } else { rest };
         if let Some((status, location)) = self.site.rules.redirect((prefix, in_site), uri.query())? {
-            let response = Response::builder().status(status).header(LOCATION, location);
+            let response = Response::builder()
+                .status(status)
+                .header(LOCATION, location.into_bytes());
             return response.body(Bytes::new()).map_err(|_| NoFile::Missing);
         }
 
@@ -274,7 +276,7 @@ impl FileServer {
             let location = paths::location("/", &format!("{}/", uri.path()), uri.query());
             let response = Response::builder()
                 .status(StatusCode::MOVED_PERMANENTLY)
-                .header(LOCATION, location)
+                .header(LOCATION, location.into_bytes())
                 .header(CACHE_CONTROL, "no-cache");
             return response.body(Bytes::new()).map_err(|_| NoFile::Missing);
         }

@@ -45,7 +45,7 @@ pub(crate) fn make_private(headers: &mut HeaderMap) {
     for name in Vec::from_iter(headers.keys().filter(|name| is_for_caches(name)).cloned()) {
         headers.remove(name);
     }
-    if let Ok(caching) = HeaderValue::try_from(caching) {
+    if let Ok(caching) = HeaderValue::try_from(caching.into_bytes()) {
         // This fails only if a guest has filled the header map.
         let _ = headers.try_insert(CACHE_CONTROL, caching);
     }
@@ -91,6 +91,6 @@ pub(crate) fn vary(headers: &mut HeaderMap, name: &'static str) {
 pub(crate) fn of(pairs: &[(&str, &str)]) -> HeaderMap {
     pairs
         .iter()
-        .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+        .map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap()))
         .collect()
 }

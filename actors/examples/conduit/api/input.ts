@@ -21,6 +21,6 @@ export function parse<S extends v.GenericSchema>(schema: S, value: unknown): v.I
 
 /** Reads a body such as `{ "user": { … } }`, where `name` is `user`. */
 export async function read<S extends v.GenericSchema>(c: Context, name: string, schema: S): Promise<v.InferOutput<S>> {
-  const body = await c.req.json().catch(() => fail(422, "body", "is not JSON"));
+  const body = await c.req.json<Record<string, unknown> | null>().catch(() => fail(422, "body", "is not JSON"));
   return parse(schema, body?.[name]);
 }

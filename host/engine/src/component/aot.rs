@@ -37,6 +37,7 @@ use super::compile::{CompileError, Compiler, Source};
 use super::memory_module::{self, Index};
 use super::preinitialize::actor::Inputs;
 use super::preinitialize::handles::KeptHandles;
+use super::preinitialize::idle_start::without_idle_start;
 use super::rewrite::has_reserve;
 use super::shared::SharedCode;
 use super::split::Split;
@@ -240,7 +241,8 @@ impl AotCache {
         fs::create_dir_all(&folder).map_err(failed("create", &folder))?;
 
         let may_split = inputs.is_none() && engine.abi() == Abi::Sync;
-        if let Some(split) = may_split.then(|| Split::of(&component.bytes)).flatten() {
+        let bytes = may_split.then(|| without_idle_start(&component.bytes));
+        if let Some(split) = bytes.as_deref().and_then(Split::of) {
             match self.add_split(engine, component, split).await {
                 Err(AotError::Compile(CompileError::NoTemplate(_))) => {}
                 added => return added,

@@ -28,6 +28,7 @@ use super::functions::RecentFunctions;
 use super::inspect::FEATURES;
 use super::preinitialize::actor::{Inputs, preinitialize};
 use super::preinitialize::handles;
+use super::preinitialize::idle_start::without_idle_start;
 use super::preinitialize::start::restorable;
 use super::rewrite::{NotRestorable, reserved_export, reserved_import, rewrite_template};
 use super::shared::SharedCode;
@@ -467,9 +468,12 @@ pub fn run_child(
     let compiled = if imports_memory {
         compile_template(&engine, component)
     } else {
-        machine_code(&component, shared.as_ref(), &fingerprint(&engine), |component| {
-            compile_whole(&engine, component)
-        })
+        machine_code(
+            &without_idle_start(&component),
+            shared.as_ref(),
+            &fingerprint(&engine),
+            |component| compile_whole(&engine, component),
+        )
     };
     if let Some(functions) = functions {
         functions.trim();

@@ -1,13 +1,15 @@
 //! Runs the initialization of a component once, and saves the resulting state as a new component. Wizer makes the snapshot.
 //!
 //! - [`start`] removes a start function that calls no import, so that the component can be restored.
+//! - `idle_start` removes a start function that does nothing, and runs no guest.
 //! - [`actor`] implements the manifest's `preinitialize`, and [`handles`] keeps the handles that it leaves open.
 //! - [`interpreter`] loads an app into an interpreter during a build.
 //!
-//! The first two run in the compile process. Nothing here can reach a link, a secret or the network.
+//! [`start`] and [`actor`] run in the compile process. Nothing here can reach a link, a secret or the network.
 
 pub mod actor;
 pub mod handles;
+pub(super) mod idle_start;
 pub mod interpreter;
 mod segments;
 pub mod start;

@@ -221,7 +221,11 @@ impl Rules {
                     .transpose()?;
                 let len = name.as_str().len() + value.as_ref().map_or(0, String::len);
                 room = room.checked_sub(len).ok_or(TooLong)?;
-                match value.map(HeaderValue::try_from).transpose() {
+                match value
+                    .map(String::into_bytes)
+                    .map(HeaderValue::try_from)
+                    .transpose()
+                {
                     Ok(value) => changes.push((name.clone(), value)),
                     Err(_) => return Err(TooLong),
                 }
@@ -399,6 +403,16 @@ mod tests {
             rules.headers(host, [path]).unwrap().apply(&mut response, false);
             assert_eq!(*response.headers(), crate::headers::of(expected), "{host}{path}");
         }
+    }
+
+    #[test]
+    fn the_value_of_a_header_can_be_any_text() {
+        let (rules, problems) = rules(RuleFile::Headers, "/*\n  X-Author: Zoë");
+        assert_eq!(problems, [0; 0]);
+
+        let mut response = Response::new(());
+        rules.headers("a", ["/"]).unwrap().apply(&mut response, false);
+        assert_eq!(response.headers()["x-author"].as_bytes(), "Zoë".as_bytes());
     }
 
     #[test]

@@ -11,7 +11,7 @@ app.get("/plain", (c) => c.json({ message: GREETING }));
 
 if (HAS_ALL_ROUTES) {
   app.post("/orders", async (c) => {
-    const { item, count, cents } = await c.req.json();
+    const { item, count, cents } = /** @type {{ item: string, count: number, cents: number }} */ (await c.req.json());
     return c.json({ item, total: count * cents }, 201);
   });
   app.get("/worlds/:id", (c) => c.json(sql.query(WORLD, [Number(c.req.param("id"))])[0]));

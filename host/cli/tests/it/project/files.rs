@@ -30,7 +30,7 @@ fn a_refused_command_changes_no_file() {
 fn a_missing_tool_is_named_with_its_installation() {
     for (language, remedy) in [
         ("rust", "rustup"),
-        ("js", "install nodejs"),
+        ("js", "https://nodejs.org"),
         ("python", "install python3-venv"),
     ] {
         let told = Folder::empty().fails(&format!(

@@ -9,6 +9,7 @@ use wasmparser::{Parser, Payload};
 use wasmtime::component::Linker;
 use wasmtime::{Engine, StoreLimitsBuilder, bail};
 
+use super::idle_start::without_idle_start;
 use super::{initialized, stub_imports};
 use crate::component::rewrite::{NotRestorable, rewrite};
 use crate::engine::{Abi, Profile, compile_engine};
@@ -31,6 +32,7 @@ pub fn restorable(engine: &Engine, component: &[u8]) -> Result<Vec<u8>, NotResto
 /// Returns why a host cannot restore the instances of a component, unless the actor is preinitialized. A component with a
 /// start function is compiled and started for the answer.
 pub fn why_not_restorable(component: &[u8]) -> Option<NotRestorable> {
+    let component = &without_idle_start(component);
     match compile_engine(Profile::Dense, Abi::of(component), None, 0) {
         Ok(engine) => restorable(&engine, component).err(),
         Err(_) => rewrite(component).err(),

@@ -44,7 +44,7 @@ pub(crate) async fn qualify(State(admin): State<Admin>, request: Request, next: 
     let mut response = next.run(request).await;
     let mesh = admin.status.mesh.as_deref();
     let reason = mesh.and_then(|mesh| Some(format!("host {}: {}", mesh.name, mesh.staleness()?)));
-    if let Some(reason) = reason.and_then(|reason| HeaderValue::try_from(reason).ok()) {
+    if let Some(reason) = reason.and_then(|reason| HeaderValue::try_from(reason.into_bytes()).ok()) {
         response.headers_mut().insert(STALE, reason);
     }
     response

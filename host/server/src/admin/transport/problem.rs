@@ -160,7 +160,7 @@ impl From<&SealError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let detail = HeaderValue::from_str(&self.detail).unwrap_or(HeaderValue::from_static(""));
+        let detail = HeaderValue::from_bytes(self.detail.as_bytes()).unwrap_or(HeaderValue::from_static(""));
         let document = weft_api::Problem {
             kind: "about:blank".to_owned(),
             title: self.status.canonical_reason().unwrap_or_default().to_owned(),
