@@ -406,12 +406,15 @@ mod tests {
     }
 
     #[test]
-    fn the_value_of_a_header_can_be_any_text() {
-        let (rules, problems) = rules(RuleFile::Headers, "/*\n  X-Author: Zoë");
+    fn a_placeholder_can_put_any_text_into_a_header() {
+        let (rules, problems) = rules(RuleFile::Headers, "/by/:name\n  X-Author: :name");
         assert_eq!(problems, [0; 0]);
 
         let mut response = Response::new(());
-        rules.headers("a", ["/"]).unwrap().apply(&mut response, false);
+        rules
+            .headers("a", ["/by/Zoë"])
+            .unwrap()
+            .apply(&mut response, false);
         assert_eq!(response.headers()["x-author"].as_bytes(), "Zoë".as_bytes());
     }
 

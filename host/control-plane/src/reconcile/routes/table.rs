@@ -73,7 +73,7 @@ fn route(record: &RouteRecord, target: Option<Callee>) -> Result<Route, String> 
     let methods = record.methods.iter().map(|method| method.parse::<Method>());
     let headers = record.headers.iter().map(|(name, value)| {
         let name = name.parse::<HeaderName>().map_err(|error| error.to_string())?;
-        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|error| error.to_string())?;
+        let value = value.parse::<HeaderValue>().map_err(|error| error.to_string())?;
         Ok((name, value))
     });
     Ok(Route {
