@@ -75,11 +75,9 @@ mod services {
         conforms(|| {
             let port = free_port();
             brokers.borrow_mut().push(Mosquitto::start(port));
-            let mut command = Command::new(
-                std::env::current_exe()
-                    .unwrap()
-                    .with_file_name("../examples/mqtt"),
-            );
+            let test = std::env::current_exe().unwrap();
+            let mut places = test.ancestors().map(|folder| folder.join("examples/mqtt"));
+            let mut command = Command::new(places.find(|place| place.is_file()).unwrap());
             command
                 .env("MQTT_HOST", "127.0.0.1")
                 .env("MQTT_PORT", port.to_string());

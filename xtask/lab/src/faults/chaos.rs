@@ -327,7 +327,10 @@ mod tests {
             let project = Project::find().unwrap();
             let postgres = weft_servers::Postgres::start();
             let test = std::env::current_exe().unwrap();
-            let programs = test.ancestors().nth(2).unwrap();
+            let programs = test
+                .ancestors()
+                .find(|folder| folder.join("weft").is_file())
+                .unwrap();
             let report = run(Run {
                 programs: Programs {
                     weft: programs.join("weft"),
