@@ -288,7 +288,7 @@ impl Language {
                 ),
             ],
             Self::Js | Self::Ts => &[(
-                "command -v npm && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'",
+                "command -v npm && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'",
                 "Node.js 26 or newer with npm is missing: install it from https://nodejs.org",
             )],
             Self::Python => &[(

@@ -6,6 +6,7 @@
 pub mod start_up {
     wit_bindgen::generate!({
         world: "weft:rust-sdk/start-up",
+        runtime_path: "crate::generated_runtime",
         pub_export_macro: true,
         export_macro_name: "export_start_up",
     });
@@ -23,6 +24,7 @@ pub mod packed {
             "wasi:io/poll@0.2.12": wasip2::io::poll,
             "wasi:io/streams@0.2.12": wasip2::io::streams,
         },
+        runtime_path: "crate::generated_runtime",
         pub_export_macro: true,
         export_macro_name: "export_packed",
     });

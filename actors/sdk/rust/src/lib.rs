@@ -34,6 +34,8 @@ pub mod config;
 mod error;
 mod event_loop;
 mod exports;
+#[doc(hidden)]
+pub mod generated_runtime;
 #[expect(
     missing_docs,
     reason = "the fields of `ServerError` have the names that Postgres gives them"
@@ -101,7 +103,7 @@ macro_rules! bindings {
     };
     ({ $($options:tt)* }) => {
         $crate::internal::wit_bindgen::generate!({
-            runtime_path: "::weft_sdk::internal::wit_bindgen::rt",
+            runtime_path: "::weft_sdk::generated_runtime",
             bitflags_path: "::weft_sdk::internal::wit_bindgen::rt::bitflags",
             generate_all,
             $($options)*
@@ -246,7 +248,8 @@ macro_rules! start {
     };
 }
 
-/// Registers a constructor, which the generated exports run before the first call of an instance.
+/// Registers a constructor in a program, whose `main` or whose other bindings run it. A library gets none, because its component would
+/// then have a start function, which prevents an image of its start-up.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! install_at_start {
@@ -260,7 +263,8 @@ macro_rules! install_at_start {
             // SAFETY: the linker calls each entry of this section as a function without parameters, and `install` is one.
             #[used]
             #[unsafe(link_section = ".init_array")]
-            static INSTALL: extern "C" fn() = install;
+            static INSTALL: [extern "C" fn(); option_env!("CARGO_BIN_NAME").is_some() as usize] =
+                [install; _];
         };
     };
 }

@@ -12,6 +12,8 @@ use axum::http::{HeaderMap, Method, Uri};
 use axum::routing::{any, get};
 use weft_sdk::{Result, config, kv, secrets, sql, task, time};
 
+// Bindings must not add a constructor to a library, which would prevent an image of its start-up.
+weft_sdk::bindings!({ inline: "package weft:started; world empty {}" });
 weft_sdk::serve!(start: app);
 
 fn app() -> Result<Router> {

@@ -52,7 +52,18 @@ async fn choices() -> String {
     all
 }
 
+static CONSTRUCTED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+
+extern "C" fn construct() {
+    CONSTRUCTED.get_or_init(|| ());
+}
+
+#[used]
+#[unsafe(link_section = ".init_array")]
+static CONSTRUCT: extern "C" fn() = construct;
+
 fn app() -> Router {
+    CONSTRUCTED.get().expect("the constructors of a program run before its start-up");
     let (queue, mut queued) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Some(text) = queued.recv().await {

@@ -1,7 +1,7 @@
 //! Removes a start function that does nothing, without running or compiling it.
 //!
-//! Rust's linker makes each component call `_initialize` of wasi-libc, which notes that it has run and then calls the static
-//! constructors. Most actors have none. With that call, they would be compiled twice, and would get no image of their start-up.
+//! A component that is made from a library in Rust calls `_initialize` of wasi-libc, which notes that it has run and then calls the
+//! static constructors. Most actors have none. With that call, they would be compiled twice, and would get no image of their start-up.
 
 use std::borrow::Cow;
 
