@@ -109,7 +109,7 @@ services:
     command: -config.file=/etc/loki.yaml
     volumes: ["./loki.yaml:/etc/loki.yaml:ro", "loki:/loki"]
   grafana:
-    image: grafana/grafana:12.2.0
+    image: grafana/grafana:13.2.3
     restart: unless-stopped
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"

@@ -9,14 +9,14 @@ const FOLDER = "../../dashboards";
 /** The keys that the Prometheus data source adds to an annotation. They are not part of Grafana's schema. */
 const PROMETHEUS_KEYS = ["expr", "step", "titleFormat", "useValueForTime"];
 
-/** @param {string} folder @param {string} name */
-const optionsOf = (folder, name) =>
-  `import("../node_modules/@grafana/schema/dist/types/raw/composable/${folder}/panelcfg/x/${name}PanelCfg_types.gen").Options`;
+/** @param {string} folder */
+const optionsOf = (folder) =>
+  `import("../node_modules/@grafana/schema/dist/types/raw/composable/${folder}/panelcfg/x/types.gen").Options`;
 /** The type of the options of each kind of panel. @type {Record<string, string>} */
 const OPTIONS = {
-  stat: optionsOf("stat", "Stat"),
-  table: optionsOf("table", "Table"),
-  timeseries: optionsOf("timeseries", "TimeSeries"),
+  stat: optionsOf("stat"),
+  table: optionsOf("table"),
+  timeseries: optionsOf("timeseries"),
 };
 /** In JSON, an enum is a string. Every key is optional, because Grafana supplies defaults. */
 const JSON_TYPE = `type Json<T> = T extends string ? \`\${T}\`
