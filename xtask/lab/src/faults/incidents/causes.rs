@@ -337,9 +337,10 @@ fn sql(stage: &mut Stage, statements: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lets a host run for only a fifteenth of the time. The effect of a low priority would depend on the kernel.
+/// Lets a host run for only a fifteenth of the time. The effect of a low priority would depend on the kernel. A healthy request takes
+/// about 40 ms, so a pause must last well over five times as long to count as slow.
 fn starve_host(stage: &mut Stage) -> anyhow::Result<()> {
-    const STARVE: &str = r#"while kill -STOP "$0"; do sleep 0.2; kill -CONT "$0"; sleep 0.012; done"#;
+    const STARVE: &str = r#"while kill -STOP "$0"; do sleep 0.4; kill -CONT "$0"; sleep 0.024; done"#;
     let host = stage.shop.host("h3")?.id().to_string();
 
     stage.starving = Some(Process::start(Command::new("sh").args(["-c", STARVE, &host])));
