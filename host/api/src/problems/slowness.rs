@@ -161,11 +161,7 @@ fn of_host(evidence: &Evidence) -> Option<LatticeProblem> {
             .filter(|usual| usual.calls >= CALLS_MIN)?;
         let elsewhere_ms = mean_elsewhere_ms(here, &evidence.windows[0].actors)?;
 
-        // A few calls on the other hosts wait for the slow one. They raise the mean there, but hardly the median of all hosts.
-        let overall_ms = counterpart(here, &evidence.windows[0].actors)?.p50_ms?;
-        let typical_ms = elsewhere_ms.min(overall_ms);
-
-        let slow_ms = SLOW_HOST_MS.max(3.0 * usual.p50_ms?).max(5.0 * typical_ms);
+        let slow_ms = SLOW_HOST_MS.max(3.0 * usual.p50_ms?).max(5.0 * elsewhere_ms);
         has_median_of(here, slow_ms).then_some((here, elsewhere_ms))
     })?;
 

@@ -212,13 +212,8 @@ fn a_server_is_slow_only_if_it_is_usually_faster() {
 
 #[test]
 fn a_host_is_slow_only_if_it_is_slower_than_usual_and_than_the_others() {
-    for (usual_ms, elsewhere_ms, overall_median_ms, is_slow) in [
-        (10.0, 10.0, 105.0, true),
-        (200.0, 10.0, 105.0, false),
-        (10.0, 190.0, 195.0, false),
-        // A few calls on the other host wait for the slow one.
-        (10.0, 80.0, 15.0, true),
-    ] {
+    for (usual_ms, elsewhere_ms, is_slow) in [(10.0, 10.0, true), (200.0, 10.0, false), (10.0, 190.0, false)]
+    {
         let mut evidence = shop(9_000);
         evidence.usual_on_slowest_host.actors = vec![taking(row(API, 0), usual_ms)];
         evidence.windows[0].hosts = vec![taking(row("h1", 0), 200.0), taking(row("h2", 0), elsewhere_ms)];
@@ -229,7 +224,6 @@ fn a_host_is_slow_only_if_it_is_slower_than_usual_and_than_the_others() {
             ..row(API, 0)
         };
         evidence.windows[0].actors = vec![taking(everywhere, f64::midpoint(200.0, elsewhere_ms))];
-        evidence.windows[0].actors[0].p50_ms = Some(overall_median_ms);
         evidence.slowest_host.actors = vec![taking(row(API, 0), 200.0)];
 
         assert_eq!(Inquiry::of(&evidence).slowest_host.as_deref(), Some("h1"));
