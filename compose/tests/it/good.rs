@@ -45,6 +45,24 @@ fn full_example_manifest_is_parsed() {
 }
 
 #[test]
+fn yaml_that_releases_accept_is_read_although_the_standard_forbids_it() {
+    for (config, value) in [
+        ("{ key: > }", ">"),
+        ("{ key: |a }", "|a"),
+        ("{ key: \"\u{1b}[31m\" }", "\u{1b}[31m"),
+        ("{ key: a } # it\u{e2}\u{80}\u{99}s", "a"),
+    ] {
+        let source = format!(
+            "apiVersion: weft/v1\nname: shop\nactors:\n  a:\n    component: a.wasm\n    config: {config}\n"
+        );
+
+        let manifest = parse("app.yaml", &source).unwrap();
+
+        assert_eq!(manifest.actors["a"].config["key"], value, "{config}");
+    }
+}
+
+#[test]
 fn fault_found_after_parsing_points_to_the_line_of_its_cause() {
     let shop = parse("app.yaml", SHOP).unwrap();
     let link = &shop.actors["catalog"].links[&"shop:pricing/pricing".parse().unwrap()];
