@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use globset::{GlobBuilder, GlobMatcher};
 use walkdir::WalkDir;
 use wasm_encoder::{ComponentSection as _, CustomSection};
+use weft_capabilities::error_chain;
 use weft_compose::fault::{Span, Spanned};
 use weft_compose::manifest::decode_text;
 use weft_compose::mount::Mount;
@@ -312,7 +313,7 @@ impl Packer {
                 continue;
             }
 
-            let entry = entry.map_err(|error| error.to_string())?;
+            let entry = entry.map_err(|error| error_chain(&error))?;
             let file = entry.path();
             let shown = file.display();
             let below = file

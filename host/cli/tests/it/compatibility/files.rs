@@ -103,8 +103,11 @@ async fn entries_select_and_place_files() {
     let linked = app("site");
     let outside = app("");
     symlink(outside.path(), linked.path().with_file_name("site/out")).unwrap();
+    let broken = app("site");
+    symlink("nothing", broken.path().with_file_name("site/broken")).unwrap();
     for (app, reason) in [
         (linked, "out of the app's folder"),
+        (broken, "No such file or directory"),
         (app("'*.png'"), "no file matches"),
         (app("missing"), "app.yaml:5"),
     ] {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 use weft_api::{RecordedArtifactQuery, RecordingFile, RecordingQuery, ops};
+use weft_capabilities::error_chain;
 use weft_compose::ActorRecord;
 use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
@@ -86,7 +87,7 @@ fn files_in(folder: &Path, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = 
                 // macOS adds a file `._NAME` to each file in an archive.
                 (is_wanted(&name) && !name.starts_with('.')).then(|| Ok(entry.into_path()))
             }
-            Err(error) => Some(Err(error.to_string())),
+            Err(error) => Some(Err(error_chain(&error))),
         })
 }
 
