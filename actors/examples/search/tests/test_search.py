@@ -38,12 +38,10 @@ def send(method: str, path: str, body: bytes | None = None) -> tuple[int, Any]:
 
 
 def test_embeddings_equal_those_of_onnxruntime() -> None:
-    tokenizer = Tokenizer.from_file(str(MODEL / "tokenizer.json"))
-    tokenizer.no_padding()
-    tokenizer.no_truncation()
+    tokenizer = Tokenizer.from_file(MODEL / "tokenizer.json").compile()
     session = onnxruntime.InferenceSession(MODEL / "model.onnx")
     for text in TEXTS:
-        ids = np.array([tokenizer.encode(text).ids])
+        ids = np.array([tokenizer.encode(text, padding=None, truncation=None).ids], np.int64)
         inputs = {"input_ids": ids, "attention_mask": np.ones_like(ids), "token_type_ids": np.zeros_like(ids)}
         mean = session.run(["last_hidden_state"], inputs)[0][0].mean(axis=0)
         _, answer = send("POST", "/embeddings", text.encode())

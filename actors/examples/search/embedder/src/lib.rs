@@ -5,7 +5,7 @@ use std::path::Path;
 use rten::{Model, ModelOptions, op_registry};
 use rten_tensor::NdTensor;
 use rten_tensor::prelude::*;
-use tokenizers::Tokenizer;
+use tokenizers::{EncodeOptions, Override, Tokenizer};
 
 /// The most tokens in a text. The model was trained on shorter texts, and its authors set this limit.
 pub const TOKENS_MAX: usize = 256;
@@ -45,19 +45,20 @@ impl Embedder {
         ));
         options.prepack_weights(true);
         let model = options.load_file(folder.join("model.onnx")).map_err(failed)?;
-        let mut tokenizer = Tokenizer::from_file(folder.join("tokenizer.json")).map_err(failed)?;
-        // The file asks to cut or pad each text to 128 tokens.
-        tokenizer
-            .with_padding(None)
-            .with_truncation(None)
-            .map_err(failed)?;
+        let tokenizer = tokenizers::from_file(folder.join("tokenizer.json")).map_err(failed)?;
         Ok(Self { model, tokenizer })
     }
 
     /// The tokens of a text, including the marks for its start and its end.
     pub fn tokens(&self, text: &str) -> Result<Vec<i32>, Error> {
-        let encoding = self.tokenizer.encode_fast(text, true).map_err(failed)?;
-        Ok(encoding.get_ids().iter().map(|id| id.cast_signed()).collect())
+        // The tokenizer's file asks to cut or pad each text to 128 tokens.
+        let options = EncodeOptions::default()
+            .with_padding(Override::Off)
+            .with_truncation(Override::Off);
+
+        let encodings = self.tokenizer.encode(text, &options).wait().map_err(failed)?;
+        let ids = encodings.iter().flat_map(|encoding| encoding.ids());
+        Ok(ids.map(|id| id.cast_signed()).collect())
     }
 
     /// The embedding of a text. Its length is 1, so the dot product of two embeddings is their cosine similarity.
