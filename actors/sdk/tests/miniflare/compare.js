@@ -6,14 +6,12 @@ import { readFileSync } from "node:fs";
 import { request } from "node:http";
 import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
-import { Miniflare } from "miniflare";
+import { convertV4MiniflareOptions, Miniflare } from "miniflare";
 
 const consumer = { maxBatchSize: 1, maxBatchTimeout: 0 };
-const miniflare = new Miniflare({
+const options = convertV4MiniflareOptions({
   name: "bindings",
-  scriptPath: "src/worker.js",
-  modules: true,
-  modulesRules: [{ type: "ESModule", include: ["**/*.js"] }],
+  modules: ["worker", "outcomes", "stores"].map((name) => ({ type: "ESModule", path: `src/${name}.js` })),
   compatibilityDate: "2026-04-01",
   cf: false,
   bindings: { TEXT: "é ${not} $a", TABLE: { list: [1, true] }, OFF: false, API_KEY: "open $HOME sesame" },
@@ -30,6 +28,7 @@ const miniflare = new Miniflare({
   queueConsumers: { work: { ...consumer, maxRetries: 1, deadLetterQueue: "failed" }, failed: consumer },
   serviceBindings: { SELF: "bindings", TOOLS: { name: "bindings", entrypoint: "Tools" } },
 });
+const miniflare = new Miniflare(options);
 after(() => miniflare.dispose());
 const servers = [process.env.WEFT_URL, (await miniflare.ready).origin];
 
@@ -60,12 +59,18 @@ const pages = ["", "/about", "/docs", "/both", "/none"].flatMap((page) =>
 );
 const others =
   "/a%20b.js /%61bout?q //about /docs%2Findex.html /docs/none /%ff /_headers /.assetsignore /private/key.txt /private//key.txt /old?q /shown /posts/1/a/b /away//other.test";
+const withSortedValues = (answer) => ({ ...answer, added: answer.added?.split(", ").toSorted() });
 for (const path of [...pages, ...others.split(" ")]) {
   test(`asset ${path}`, async () => {
     for (const init of [{}, { "sec-fetch-mode": "navigate" }, { method: "POST" }])
-      assert.deepEqual(...(await askBoth(path, init)));
+      assert.deepEqual(...(await askBoth(path, init)).map(withSortedValues));
   });
 }
+
+test("blocks of _headers apply in the order of the file, whereas Miniflare sorts them", async () => {
+  const [weft, original] = await askBoth("/docs/");
+  assert.deepEqual([weft.added, original.added], ["one, two", "two, one"]);
+});
 
 // Miniflare cannot trigger a Worker that has assets.
 test("a schedule calls the handler with its own expression", async () => {
