@@ -107,6 +107,11 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
+    /// Whether a write was rejected because the stream, the account or the server has no room.
+    pub(crate) fn means_full(&self) -> bool {
+        self.err_code == code::STORE_FAILED || code::is_full(self.err_code)
+    }
+
     fn remedy(&self) -> &'static str {
         match self.err_code {
             code::MAX_BYTES_REQUIRED => ": set maxBytes in the provider's config",
@@ -591,6 +596,14 @@ pub(crate) struct Stored {
     /// One per line, after the protocol's own line.
     pub(crate) headers: String,
     pub(crate) payload: Bytes,
+}
+
+impl Stored {
+    /// The value of the header `name`.
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        let mut lines = self.headers.lines();
+        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
 }
 
 /// The message that matches `question`, from the leader of the stream's replicas, which is never stale. `None` if there

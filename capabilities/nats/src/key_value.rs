@@ -9,6 +9,7 @@ mod expiry;
 mod list;
 mod markers;
 mod name;
+mod reminders;
 mod revived;
 mod scan;
 mod stream;
@@ -123,6 +124,7 @@ pub struct NatsKeyValue {
     /// Cancelled when the store is closed.
     watching: CancellationToken,
     _maintenance: AbortOnDropHandle<()>,
+    _sweeper: AbortOnDropHandle<()>,
 }
 
 impl NatsKeyValue {
@@ -150,10 +152,12 @@ impl NatsKeyValue {
         };
         let link = Arc::new(Link::start(source, Box::new(set_up), Vec::new(), options.timeout));
         let maintenance = Handle::current().spawn(markers::maintain(link.clone(), prefix.clone()));
+        let sweeper = Handle::current().spawn(reminders::sweep(link.clone(), prefix.clone()));
 
         Ok(Self {
             link,
             _maintenance: AbortOnDropHandle::new(maintenance),
+            _sweeper: AbortOnDropHandle::new(sweeper),
             in_flight: InFlight::default(),
             prefix,
             stripes: std::array::from_fn(|_| Mutex::default()),
@@ -184,7 +188,7 @@ impl NatsKeyValue {
         Ok(self.link.read(until, read).await?)
     }
 
-    /// Writes `value` to a subject, if its last message has the sequence `expected`. Returns whether it did.
+    /// Writes `value` to a subject, if its last message has the sequence `expected`. Returns the new sequence if it did.
     async fn write(
         &self,
         until: Instant,
@@ -192,7 +196,7 @@ impl NatsKeyValue {
         expected: Option<u64>,
         value: Bytes,
         due: Option<Due>,
-    ) -> Result<bool, KeyValueError> {
+    ) -> Result<Option<u64>, KeyValueError> {
         let _permit = self.in_flight.admit(subject.len() + value.len(), until).await?;
         let asked = async {
             let (connection, stream) = self.link.connection().await?;
@@ -248,6 +252,7 @@ impl NatsKeyValue {
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         for _ in 0..TRIES_MAX {
             let last = self.last(until, subject).await?;
+            let replaced_until_ms = last.stays_until_ms;
             let last = if is_increment { last.for_increment() } else { last };
             let sequence = last.sequence;
             let due = last.due;
@@ -262,7 +267,11 @@ impl NatsKeyValue {
                         Expiry::Keep => due,
                         Expiry::After(ttl) => Some(Due::after(ttl)),
                     };
-                    self.write(until, subject, Some(sequence), value, due).await?
+                    let written = self.write(until, subject, Some(sequence), value, due).await?;
+                    if let Some((written, due)) = written.zip(due) {
+                        self.remind(until, subject, written, due, replaced_until_ms).await;
+                    }
+                    written.is_some()
                 }
             };
 

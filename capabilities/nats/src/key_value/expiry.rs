@@ -9,13 +9,20 @@ use std::time::{Duration, SystemTime};
 use async_nats::HeaderMap;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::Instant;
 use weft_capabilities::key_value::BatchBytes;
 use weft_capabilities::key_value::expiry::{TimedValue, millis};
-use weft_capabilities::{Bucket, KeyUpdate, KeyValueError, Updated};
+use weft_capabilities::{Bucket, KeyUpdate, KeyValueError, Updated, error_chain};
 
 use super::name::Names;
-use super::stream::Last;
+use super::reminders::Reminder;
+use super::stream::{Last, MARKER};
 use super::{BATCH_AT_ONCE, NatsKeyValue};
+
+/// The time of expiry of a message without a TTL.
+pub(super) const FOREVER: u64 = u64::MAX;
+/// The header with the time at which a host's marker for an expired key expires.
+pub(super) const HIDES_UNTIL: &str = "Weft-Hides-Until";
 
 /// When a key expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +57,10 @@ impl Due {
             .find_map(|line| Self::parse(line.strip_prefix(name)?.strip_prefix(':')?))
     }
 
+    pub(super) fn at_ms(self) -> u64 {
+        self.at_ms
+    }
+
     pub(super) fn left(self) -> Duration {
         Duration::from_millis(self.at_ms.saturating_sub(now_ms()))
     }
@@ -60,13 +71,28 @@ impl Due {
         } else {
             Self::RESTORED_HEADER
         };
+        self.add_as(name, headers);
+    }
+
+    /// Gives a message the TTL that is left, and the exact time in the header `name`.
+    pub(super) fn add_as(self, name: &'static str, headers: &mut HeaderMap) {
         headers.insert(name, self.at_ms.to_string());
         headers.insert("Nats-TTL", format!("{}s", millis(self.left()).div_ceil(1_000)));
     }
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+}
+
+/// Until when a message with these headers stays, in milliseconds since 1970. The server's short-lived marker counts as no message.
+pub(super) fn stays_until_ms<'h>(header: impl Fn(&str) -> Option<&'h str>) -> u64 {
+    let names = [Due::HEADER, Due::RESTORED_HEADER, HIDES_UNTIL];
+    match names.into_iter().find_map(|name| Due::parse(header(name)?)) {
+        Some(due) => due.at_ms,
+        None if header(MARKER).is_some() && header("Nats-TTL").is_some() => 0,
+        None => FOREVER,
+    }
 }
 
 impl Last {
@@ -98,12 +124,69 @@ impl NatsKeyValue {
                 is_own: !self.restores_bucket_ttl(bucket, key).await?,
                 ..Due::after(ttl)
             };
-            self.write(until, &subject, None, value, Some(due)).await?;
+            self.set_expiring(until, &subject, value, due).await?;
             return Ok(Updated::Done);
         }
         let is_increment = matches!(update, KeyUpdate::Increment { .. });
         let decide = |last: Last| update.decide(key, last.value, last.due.is_some());
         self.change(&subject, is_increment, decide).await
+    }
+
+    /// Writes a value that expires at `due`, whatever the key contains.
+    async fn set_expiring(
+        &self,
+        until: Instant,
+        subject: &str,
+        value: Bytes,
+        due: Due,
+    ) -> Result<(), KeyValueError> {
+        // The first attempt is sure of the message that it replaces. The second cannot fail, however many others write the key.
+        for is_conditional in [true, false] {
+            let last = self.last(until, subject).await?;
+            let expected = is_conditional.then_some(last.sequence);
+
+            if let Some(written) = self
+                .write(until, subject, expected, value.clone(), Some(due))
+                .await?
+            {
+                self.remind(until, subject, written, due, last.stays_until_ms)
+                    .await;
+                break;
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Leaves a [reminder](super::reminders) if the value with the sequence `written` expires before the message that it has replaced.
+    /// A failure is only logged, because the value is stored, and a caller that saw an error might repeat an increment.
+    pub(super) async fn remind(
+        &self,
+        until: Instant,
+        subject: &str,
+        written: u64,
+        due: Due,
+        replaced_until_ms: u64,
+    ) {
+        let key = subject.strip_prefix(&self.prefix);
+        let Some(reminder) = key.and_then(|key| Reminder::after_write(key, due, replaced_until_ms)) else {
+            return;
+        };
+
+        let stored = async {
+            let (connection, stream) = self.link.connection().await?;
+            if stream.writes_markers() {
+                reminder.store(&connection, &self.prefix, written).await?;
+            }
+            Ok(())
+        };
+        // The box keeps the futures of other writes small.
+        if let Err(failure) = Box::pin(self.link.within(until, stored)).await {
+            tracing::warn!(
+                error = error_chain(&failure),
+                "failed to note that a key expires, so its earlier value can return after a crash of the NATS server"
+            );
+        }
     }
 
     pub(super) async fn time_left(

@@ -185,6 +185,8 @@ mod tests {
 
     use super::*;
     use crate::jetstream::NAME_LEN_MAX;
+    use crate::key_value::expiry::Due;
+    use crate::key_value::reminders::Reminder;
 
     const STORE: &str = "$KV.weft.";
 
@@ -228,8 +230,10 @@ mod tests {
                 .unwrap()
                 .subject(&bucket, &fill(KEY_LEN_MAX))
                 .unwrap();
-            let subject = gone(&subject);
-            assert!(subject.len() <= SUBJECT_LEN_MAX, "{c:?}: {}", subject.len());
+            let reminder = Reminder::after_write(&subject[store.len()..], Due::at(1 << 62), 1 << 63);
+            for subject in [gone(&subject), reminder.unwrap().subject(&store)] {
+                assert!(subject.len() <= SUBJECT_LEN_MAX, "{c:?}: {}", subject.len());
+            }
         }
     }
 

@@ -32,11 +32,7 @@ impl ServerClock {
 
     /// Whether a message that the leader has returned is revived.
     pub(super) fn is_revived_at_leader(self, message: &Stored) -> bool {
-        let header = |name: &str| {
-            let mut lines = message.headers.lines();
-            lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-        };
-        self.is_overdue(header, || message.time.parse().ok())
+        self.is_overdue(|name| message.header(name), || message.time.parse().ok())
     }
 
     /// Whether a message with these headers is revived. `stored_at` returns the server's time of the write.

@@ -6,6 +6,7 @@
 //! With the setting `subject_delete_marker_ttl`, the server replaces an expired value with a marker of its own, which hides earlier
 //! values while it is in the files. That marker replaces whatever the subject has at that moment. With replicas, that includes a
 //! write that was acknowledged while the marker was being replicated. A replicated stream therefore does not get that setting.
+//! Where earlier values must stay hidden for longer, a host writes a marker too ([`super::reminders`]).
 //!
 //! A key is purged instead if the stream cannot have that setting or is full, and while hosts up to 0.3 are present, because
 //! they list markers as keys. JetStream does not notify consumers of a purge. If keys may be watched, a tombstone is
@@ -21,7 +22,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::BucketOptions;
-use super::expiry::Due;
+use super::expiry::{Due, FOREVER, HIDES_UNTIL, stays_until_ms};
 use super::name::gone;
 use super::revived::ServerClock;
 use crate::connect::OlderHosts;
@@ -146,6 +147,8 @@ pub(super) struct Last {
     pub(super) value: Option<Bytes>,
     /// When the value expires, if it has its own TTL.
     pub(super) due: Option<Due>,
+    /// Until when the message stays if nothing replaces it, in milliseconds since 1970. 0 if there is none.
+    pub(super) stays_until_ms: u64,
 }
 
 impl Stream {
@@ -374,6 +377,11 @@ impl Stream {
         self.known.lock().markers == Markers::On
     }
 
+    /// Whether this host may write markers now.
+    pub(super) fn writes_markers(&self) -> bool {
+        self.has_markers() && !self.older_hosts.are_known()
+    }
+
     /// Whether the stream may contain markers that a host or the server has written.
     pub(super) fn may_have_markers(&self) -> bool {
         self.known.lock().can_expire
@@ -441,6 +449,7 @@ impl Stream {
                 sequence,
                 value: is_live.then_some(payload),
                 due: due.filter(|_| is_live),
+                stays_until_ms: stays_until_ms(|name| Some(headers.get(name)?.as_str())),
             };
             (last, is_of(&headers, &self.name))
         }))
@@ -469,12 +478,13 @@ impl Stream {
         let value = self.value_of(&message);
         Ok(Last {
             due: Due::find(&message.headers, Due::HEADER).filter(|_| value.is_some()),
+            stays_until_ms: stays_until_ms(|name| message.header(name)),
             sequence: message.sequence,
             value,
         })
     }
 
-    /// Writes `value` to `subject`, if its last message has the sequence `expected`. Returns whether it did.
+    /// Writes `value` to `subject`, if its last message has the sequence `expected`. Returns the new sequence if it did.
     pub(super) async fn write(
         &self,
         connection: &Connection,
@@ -482,7 +492,7 @@ impl Stream {
         expected: Option<u64>,
         value: Bytes,
         due: Option<Due>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Option<u64>, Failure> {
         let mut headers = None;
         if let Some(sequence) = expected {
             headers
@@ -498,8 +508,8 @@ impl Stream {
         }
 
         match jetstream::publish(connection, subject.to_owned(), headers, value).await {
-            Ok(_) => Ok(true),
-            Err(Failure::Refused(refusal)) if code::is_conflict(refusal.err_code) => Ok(false),
+            Ok(sequence) => Ok(Some(sequence)),
+            Err(Failure::Refused(refusal)) if code::is_conflict(refusal.err_code) => Ok(None),
             Err(Failure::Refused(refusal))
                 if refusal.err_code == code::STORE_FAILED && self.bytes_max > 0 =>
             {
@@ -508,6 +518,28 @@ impl Stream {
                 })
             }
             Err(failure) => Err(failure),
+        }
+    }
+
+    /// Writes the marker of an expired key, if the last message of `subject` has the sequence `expected`. Returns whether it did.
+    pub(super) async fn mark_expired(
+        &self,
+        connection: &Connection,
+        subject: &str,
+        expected: u64,
+        until_ms: u64,
+    ) -> Result<bool, Failure> {
+        let mut headers = marker(None);
+        // Watches skip a marker with this header, as they skip the server's markers.
+        headers.insert(MARKER, "MaxAge");
+        headers.insert(EXPECTED, expected.to_string());
+        if until_ms != FOREVER {
+            Due::at(until_ms).add_as(HIDES_UNTIL, &mut headers);
+        }
+
+        match jetstream::publish(connection, subject.to_owned(), Some(headers), Bytes::new()).await {
+            Err(Failure::Refused(refusal)) if code::is_conflict(refusal.err_code) => Ok(false),
+            marked => marked.map(|_| true),
         }
     }
 
@@ -533,8 +565,7 @@ impl Stream {
 
             match jetstream::publish(connection, subject.to_owned(), Some(headers), Bytes::new()).await {
                 Err(Failure::Refused(refusal)) if code::is_conflict(refusal.err_code) => return Ok(false),
-                Err(Failure::Refused(refusal))
-                    if refusal.err_code == code::STORE_FAILED || code::is_full(refusal.err_code) => {}
+                Err(Failure::Refused(refusal)) if refusal.means_full() => {}
                 marked => return marked.map(|_| true),
             }
         }
@@ -605,7 +636,7 @@ fn set_markers(config: &mut serde_json::Map<String, serde_json::Value>, is_on: b
 }
 
 /// The headers of a marker or a tombstone that expires after `ttl`, or never.
-fn marker(ttl: Option<Duration>) -> HeaderMap {
+pub(super) fn marker(ttl: Option<Duration>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     headers.insert(OPERATION, "DEL");
     if let Some(ttl) = ttl {

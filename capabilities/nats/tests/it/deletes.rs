@@ -206,8 +206,9 @@ mod slow {
             store.update(&bucket(), key, update).await.unwrap();
         }
         for _ in 0..2 {
+            // The expired key keeps one message, which is its reminder or a host's marker.
             eventually("the server's marker expires", async || {
-                messages(&server).await <= 4
+                messages(&server).await <= 5
             })
             .await;
             server.kill();
@@ -300,8 +301,9 @@ mod slow {
         for key in ["lock", "session"] {
             store.update(&bucket(), key, expiring(1)).await.unwrap();
         }
-        eventually("the keys and their markers expire", async || {
-            messages(&server).await == 1
+        // Because of its earlier value, the session keeps one message, which is its reminder or a host's marker.
+        eventually("the keys and the server's markers expire", async || {
+            messages(&server).await == 2
         })
         .await;
 

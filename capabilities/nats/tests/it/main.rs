@@ -4,6 +4,7 @@
 mod accounts;
 mod blob_store;
 mod deletes;
+mod expiries;
 mod health;
 mod key_value;
 mod leaf;

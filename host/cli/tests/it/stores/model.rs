@@ -316,13 +316,7 @@ routes:
                     Workload::Objects => client.until_ok("GET", "/list?container=c", "").await,
                     Workload::Messages => String::new(),
                 };
-                let may_revive_expired =
-                    matches!(self.backend, Backend::KeysOnNatsCluster | Backend::ReplicatedKeys)
-                        && is_excepted("nats", "A server crashes after a key has expired.");
-                if listed
-                    .lines()
-                    .any(|name| !(name.is_empty() || may_revive_expired && name.starts_with("expiring")))
-                {
+                if listed.lines().any(|name| !name.is_empty()) {
                     round.violate(&format!(
                         "deleted data of {} has returned: {listed:.200?}",
                         client.app
