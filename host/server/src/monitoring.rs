@@ -216,6 +216,12 @@ impl Monitoring {
     async fn take_samples(&self) {
         let step_ms = STEP_S * 1_000;
         let now_ms = || Timestamp::now().as_millisecond().unsigned_abs();
+
+        // A step may have ended while the host was joining. A first sample that began then would spread its calls over both steps.
+        for history in [&self.history, &self.details] {
+            *history.lock() = History::new(seconds_now());
+        }
+
         loop {
             tokio::time::sleep(Duration::from_millis(step_ms - now_ms() % step_ms)).await;
             let end = (now_ms() + step_ms / 2) / step_ms * STEP_S;

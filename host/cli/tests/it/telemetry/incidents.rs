@@ -13,7 +13,7 @@ use crate::lattice::controllers::fresh;
 use crate::operations::runbooks::page::Runbook;
 use crate::support::apps::{again, component};
 use crate::support::guests::{CONFIG, FETCH, INSTRUMENTED, REPORTING};
-use crate::support::lattice::Lattice;
+use crate::support::lattice::{Lattice, one};
 use crate::support::{AppFile, Weft, assert_has};
 
 pub(super) fn fetcher(server: &str, route_options: &str) -> AppFile {
@@ -253,6 +253,36 @@ async fn alerted_subjects(host: &Weft) -> Vec<String> {
 
 mod slow {
     use super::*;
+
+    /// Regression test: half of a bad release's errors seemed to precede its deploy, so the release was not blamed.
+    #[tokio::test]
+    async fn calls_are_not_counted_in_a_sample_that_ended_while_their_host_was_joining() {
+        let mut lattice = Lattice::of(1).await;
+        let now_ms = || jiff::Timestamp::now().as_millisecond().unsigned_abs();
+        let sample_end_ms = (now_ms() + 1_000).next_multiple_of(10_000);
+
+        tokio::time::sleep(Duration::from_millis(
+            (sample_end_ms - 500).saturating_sub(now_ms()),
+        ))
+        .await;
+        let data = std::sync::Arc::new(tempfile::tempdir().unwrap());
+        let joined = Weft::host_with(&lattice.nats.url(), "h2", &[], &[], data);
+        lattice.hosts.push(joined);
+        lattice.deploy(&one("config", CONFIG)).await;
+        lattice.place("config", "h2").await;
+
+        let earliest_ms = sample_end_ms + 2_000;
+        tokio::time::sleep(Duration::from_millis(earliest_ms.saturating_sub(now_ms()))).await;
+        for _ in 0..10 {
+            assert_eq!(lattice.hosts[1].get("/").await.status, 200);
+        }
+
+        let stats = lattice.hosts[1].api("/v1/stats?history=true");
+        let samples = stats["history"].as_array().unwrap().iter();
+        let later = samples.filter(|sample| sample["end"].as_u64() > Some(sample_end_ms / 1_000));
+        let calls: u64 = later.filter_map(|sample| sample["calls"].as_u64()).sum();
+        assert_eq!(calls, 10, "{}", stats["history"]);
+    }
 
     #[tokio::test]
     async fn a_failed_schedule_has_its_cause_and_an_alert_but_an_injected_fault_has_none() {
