@@ -140,21 +140,16 @@ impl NatsKeyValue {
         value: Bytes,
         due: Due,
     ) -> Result<(), KeyValueError> {
-        // The first attempt is sure of the message that it replaces. The second cannot fail, however many others write the key.
-        for is_conditional in [true, false] {
-            let last = self.last(until, subject).await?;
-            let expected = is_conditional.then_some(last.sequence);
+        let replaced_until_ms = if self.stream().await?.is_in_files() {
+            self.last(until, subject).await?.stays_until_ms
+        } else {
+            0
+        };
 
-            if let Some(written) = self
-                .write(until, subject, expected, value.clone(), Some(due))
-                .await?
-            {
-                self.remind(until, subject, written, due, last.stays_until_ms)
-                    .await;
-                break;
-            }
+        // The write expects no sequence. The server would store that header, and a full bucket takes no value that has grown.
+        if let Some(written) = self.write(until, subject, None, value, Some(due)).await? {
+            self.remind(until, subject, written, due, replaced_until_ms).await;
         }
-
         Ok(())
     }
 
@@ -175,8 +170,10 @@ impl NatsKeyValue {
 
         let stored = async {
             let (connection, stream) = self.link.connection().await?;
-            if stream.writes_markers() {
-                reminder.store(&connection, &self.prefix, written).await?;
+            if stream.takes_reminders() {
+                reminder
+                    .store(&connection, &stream, &self.prefix, written)
+                    .await?;
             }
             Ok(())
         };

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use jiff::Timestamp;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use weft_capabilities::error_chain;
@@ -61,7 +62,7 @@ impl Reminder {
         (replaced_until_ms > due.at_ms()).then(|| {
             let now_ms = now_ms();
             Self {
-                slot: slot_for(due.at_ms(), now_ms),
+                slot: slot_for(key, due.at_ms(), now_ms),
                 until: until_for(replaced_until_ms, now_ms),
                 key: key.to_owned(),
             }
@@ -95,12 +96,19 @@ impl Reminder {
     pub(super) async fn store(
         &self,
         connection: &Connection,
+        stream: &Stream,
         prefix: &str,
         written: u64,
     ) -> Result<(), Failure> {
+        let payload = format!("{written} {}", stream.created().unwrap_or_default());
+
         // The header of a marker keeps other clients from listing the reminder as a key.
-        let payload = written.to_string().into();
-        let stored = jetstream::publish(connection, self.subject(prefix), Some(marker(None)), payload);
+        let stored = jetstream::publish(
+            connection,
+            self.subject(prefix),
+            Some(marker(None)),
+            payload.into(),
+        );
         skip_if_full(stored.await.map(drop), ())
     }
 
@@ -112,11 +120,7 @@ impl Reminder {
             return Ok(());
         };
 
-        // In a stream that was copied with new sequences, the number would make live values look revived.
-        let written = str::from_utf8(&stored.payload)
-            .ok()
-            .and_then(|text| text.parse().ok());
-        let written = written.filter(|written| *written < stored.sequence);
+        let written = sequence_in(&stored.payload, stream.current(connection).await.created);
         self.hide_earlier_values(connection, stream, prefix, written.unwrap_or_default())
             .await?;
 
@@ -151,11 +155,13 @@ impl Reminder {
             }
         }
 
+        // If another write has prevented the marker, the key is checked again at once.
+        let due_ms = if is_alive { last.stays_until_ms } else { 0 };
         let later = Self {
-            slot: slot_for(if is_alive { last.stays_until_ms } else { 0 }, now_ms()),
+            slot: slot_for(&self.key, due_ms, now_ms()),
             ..self
         };
-        later.store(connection, prefix, written).await
+        later.store(connection, stream, prefix, written).await
     }
 }
 
@@ -173,19 +179,31 @@ fn step_for(slot: u64, now_ms: u64) -> u64 {
     STEP_FACTOR.pow(distance.ilog(STEP_FACTOR))
 }
 
-/// The slot in which a key that expires at `due_ms` is checked. A distant slot is rounded down, so such a key is checked several times.
-fn slot_for(due_ms: u64, now_ms: u64) -> u64 {
+/// The slot in which `key` is checked if it expires at `due_ms`. A distant slot is rounded down, so such a key is checked several times.
+fn slot_for(key: &str, due_ms: u64, now_ms: u64) -> u64 {
+    // Each key has its own offset, because a crowded slot would delay the markers of later slots.
+    let offset = u64::from_str_radix(&jetstream::hash(key, 8), 16).unwrap_or_default();
+
     let slot = due_ms.max(now_ms).saturating_add(GRACE_MS) / SLOT_MS;
-    slot - slot % step_for(slot, now_ms)
+    slot - slot.wrapping_add(offset) % step_for(slot, now_ms)
 }
 
-/// A slot that starts after a message with the expiry `due_ms` has expired.
+/// A slot at whose start a message with the expiry `due_ms` has expired. No margin is added, because a marker hands its own time on
+/// to the next marker of its key.
 fn until_for(due_ms: u64, now_ms: u64) -> u64 {
     if due_ms == FOREVER {
         return FOREVER;
     }
-    let slot = due_ms.saturating_add(GRACE_MS).div_ceil(SLOT_MS);
+    let slot = due_ms.div_ceil(SLOT_MS);
     slot.next_multiple_of(step_for(slot, now_ms))
+}
+
+/// The sequence in a reminder's payload, if it is from the stream that was `created` at that time. In a copy with new sequences,
+/// that number would make live values look revived.
+fn sequence_in(payload: &[u8], created: Option<Timestamp>) -> Option<u64> {
+    let (sequence, of_stream) = str::from_utf8(payload).ok()?.split_once(' ')?;
+    let is_own = of_stream.parse::<Timestamp>().ok()? == created?;
+    sequence.parse().ok().filter(|_| is_own)
 }
 
 /// How far a host has handled the reminders.
@@ -204,7 +222,7 @@ pub(super) async fn sweep(link: Arc<StreamLink>, prefix: String) {
     let mut failures = 0_u32;
 
     while let Some((_, stream)) = link.up().await {
-        if stream.writes_markers() {
+        if stream.takes_reminders() {
             let swept = sweep_ended_slots(&link, &prefix, &mut progress).await;
             failures = if swept.is_ok() {
                 0
@@ -284,6 +302,7 @@ mod tests {
     proptest! {
         #[test]
         fn key_is_checked_soon_after_it_has_expired_and_only_a_few_times_before(
+            key in "[a-z]{8}",
             start_ms in NOW_MS..2 * NOW_MS,
             ttl_ms in prop_oneof![1..200_000_u64, 1..3_650 * DAY_MS],
         ) {
@@ -291,7 +310,7 @@ mod tests {
             let mut now_ms = start_ms;
             let mut checks = 0;
             while now_ms < due_ms + GRACE_MS {
-                let slot_end_ms = (slot_for(due_ms, now_ms) + 1) * SLOT_MS;
+                let slot_end_ms = (slot_for(&key, due_ms, now_ms) + 1) * SLOT_MS;
                 prop_assert!(slot_end_ms >= now_ms + GRACE_MS);
                 now_ms = slot_end_ms;
                 checks += 1;
@@ -299,13 +318,23 @@ mod tests {
 
             prop_assert!(now_ms <= due_ms + GRACE_MS + SLOT_MS);
             prop_assert!(checks <= 7);
-            prop_assert!(until_for(due_ms, start_ms) * SLOT_MS >= due_ms + GRACE_MS);
+        }
+
+        #[test]
+        fn time_of_a_marker_stays_near_the_expiry_however_often_it_is_handed_on(
+            start_ms in NOW_MS..2 * NOW_MS,
+            ttl_ms in prop_oneof![1..200_000_u64, 1..3_650 * DAY_MS],
+        ) {
+            let due_ms = start_ms + ttl_ms;
+            let until_ms = (0..100).fold(due_ms, |until_ms, round| until_for(until_ms, start_ms + round) * SLOT_MS);
+
+            prop_assert!((due_ms..=due_ms + 2 * ttl_ms + 2 * SLOT_MS).contains(&until_ms));
         }
 
         #[test]
         fn any_time_gives_a_reminder_that_its_subject_describes(due_ms: u64, until_ms in prop_oneof![any::<u64>(), Just(FOREVER)]) {
             let reminder = Reminder {
-                slot: slot_for(due_ms, NOW_MS),
+                slot: slot_for("key", due_ms, NOW_MS),
                 until: until_for(until_ms, NOW_MS),
                 key: "default.shop.=.key".to_owned(),
             };
@@ -316,7 +345,28 @@ mod tests {
     #[test]
     fn key_that_is_written_every_second_has_few_reminders() {
         let writes = (NOW_MS..NOW_MS + DAY_MS).step_by(1_000);
-        let slots: HashSet<_> = writes.map(|now_ms| slot_for(now_ms + DAY_MS, now_ms)).collect();
+        let slots: HashSet<_> = writes
+            .map(|now_ms| slot_for("key", now_ms + DAY_MS, now_ms))
+            .collect();
         assert!(slots.len() <= 6, "{slots:?}");
+    }
+
+    #[test]
+    fn keys_with_the_same_long_ttl_do_not_crowd_a_slot() {
+        let keys = (0..1_000).map(|number| number.to_string());
+        let slots: HashSet<_> = keys.map(|key| slot_for(&key, NOW_MS + DAY_MS, NOW_MS)).collect();
+        assert!(slots.len() > 800, "{}", slots.len());
+    }
+
+    #[test]
+    fn sequence_counts_only_in_the_stream_for_which_it_was_written() {
+        let payload = b"7 2027-01-01T00:00:00.5Z";
+        for (created, sequence) in [
+            ("2027-01-01T00:00:00.500Z", Some(7)),
+            ("2027-01-02T00:00:00Z", None),
+            ("", None),
+        ] {
+            assert_eq!(sequence_in(payload, created.parse().ok()), sequence);
+        }
     }
 }

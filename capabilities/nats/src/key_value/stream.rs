@@ -28,7 +28,7 @@ use super::revived::ServerClock;
 use crate::connect::OlderHosts;
 use crate::deliveries::Delivered;
 use crate::error::{Reason, RequestError};
-use crate::jetstream::{self, API, EXPECTED, Failure, Refusal, Stored, StreamInfo, code, nanos};
+use crate::jetstream::{self, API, EXPECTED, Failure, Refusal, Storage, Stored, StreamInfo, code, nanos};
 use crate::lattice::catalog;
 use crate::link::Connection;
 use crate::settings::StreamLimits;
@@ -86,6 +86,9 @@ pub(super) struct Known {
     has_watches: bool,
     looked: Instant,
     clock: ServerClock,
+    is_in_files: bool,
+    /// When the stream was created, which tells it from a copy with other sequences.
+    pub(super) created: Option<Timestamp>,
 }
 
 /// Whether a stream has the settings for markers.
@@ -118,6 +121,8 @@ impl Known {
             has_watches: state.consumer_count > 0 && config.metadata.contains_key(WATCHED),
             looked: Instant::now(),
             clock: ServerClock::of(info),
+            is_in_files: config.storage != Storage::Memory.name(),
+            created: info.created.parse().ok(),
         }
     }
 }
@@ -377,9 +382,19 @@ impl Stream {
         self.known.lock().markers == Markers::On
     }
 
-    /// Whether this host may write markers now.
-    pub(super) fn writes_markers(&self) -> bool {
-        self.has_markers() && !self.older_hosts.are_known()
+    /// Whether the stream is stored in files, from which a crash can revive replaced messages.
+    pub(super) fn is_in_files(&self) -> bool {
+        self.known.lock().is_in_files
+    }
+
+    /// Whether the stream needs [reminders](super::reminders), and this host may write their markers now.
+    pub(super) fn takes_reminders(&self) -> bool {
+        self.is_in_files() && self.has_markers() && !self.older_hosts.are_known()
+    }
+
+    /// When the stream was created, as of the last check.
+    pub(super) fn created(&self) -> Option<Timestamp> {
+        self.known.lock().created
     }
 
     /// Whether the stream may contain markers that a host or the server has written.

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use weft_capabilities::{KeyUpdate, KeyValue, Watch};
+use weft_nats::Storage;
 use weft_servers::eventually;
 
 use super::*;
@@ -51,17 +52,46 @@ async fn only_a_write_that_shortens_the_life_of_a_key_leaves_a_reminder() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_writes_with_a_ttl_all_succeed() {
+async fn bucket_in_memory_gets_no_reminders() {
     let server = Nats::start_with_jetstream("");
-    let store = open(&NatsOptions {
-        timeout: LONG,
-        ..NatsOptions::new(server.url())
-    });
+    let in_memory = BucketOptions {
+        storage: Storage::Memory,
+        ..BucketOptions::default()
+    };
+    let store = NatsKeyValue::open(&NatsOptions::new(server.url()), in_memory).unwrap();
 
-    futures::future::join_all((0..300).map(|_| set_expiring(&store, "hot", HOUR))).await;
+    store.set(&bucket(), "session", "0".into()).await.unwrap();
+    update(&store, "session", KeyUpdate::Expire { ttl: HOUR }).await;
+    set_expiring(&store, "session", HOUR / 2).await;
 
-    let info = ask(&bare(&server).await, "STREAM.INFO.KV_weft", json!({})).await;
-    assert!(info["state"]["last_seq"].as_u64().unwrap() >= 300);
+    assert_eq!(subjects(&server, ">").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_of_a_full_bucket_can_be_renewed_and_shortened() {
+    let server = Nats::start_with_jetstream("");
+    let small = BucketOptions {
+        bytes_max: Some(16 << 10),
+        ..BucketOptions::default()
+    };
+    let store = NatsKeyValue::open(&NatsOptions::new(server.url()), small).unwrap();
+    let set = async |number: u32, ttl| {
+        let value = "1".into();
+        let key = format!("{number:04}");
+        store.update(&bucket(), &key, KeyUpdate::Set { value, ttl }).await
+    };
+
+    let mut stored = 0;
+    while set(stored, HOUR).await.is_ok() {
+        stored += 1;
+    }
+    assert!(matches!(set(stored, HOUR).await, Err(KeyValueError::Full { .. })));
+
+    for ttl in [HOUR, HOUR / 2] {
+        for number in 0..stored {
+            set(number, ttl).await.unwrap();
+        }
+    }
 }
 
 mod slow {
