@@ -36,8 +36,9 @@ use crate::copy::{is_empty, keys, objects};
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 /// Operations wait for a store that is closed for less than this time. Afterwards they fail until their host has checked again.
 const SHORT_CLOSURE: Duration = Duration::from_secs(6);
-/// How long the hosts need for that check.
-const REOPEN_WAIT: Duration = Duration::from_secs(5);
+/// How long the hosts need for that check. A host pauses for up to 3 s before it connects again, and then for up to 3 s before it
+/// checks the provider's health.
+const REOPEN_WAIT: Duration = Duration::from_secs(8);
 
 fn identity(entry: CatalogEntry) -> StoreIdentity {
     StoreIdentity {
