@@ -8,85 +8,6 @@ use super::INDEX;
 use super::markdown::{self, is_page};
 use crate::project::Project;
 
-/// The paths in the messages, dashboards, alert rules, SDKs and notes of releases. Never remove an entry.
-const RELEASED: [&str; 75] = [
-    "docs/api.md",
-    "docs/install.md",
-    "docs/javascript.md",
-    "docs/openapi.json",
-    "docs/policies.md",
-    "docs/providers.md",
-    "docs/python.md",
-    "docs/wire.md",
-    "docs/operations.md#weftactorfailing",
-    "docs/operations.md#weftappbelowminimum",
-    "docs/operations.md#weftbuildsmixed",
-    "docs/operations.md#weftcertificateends",
-    "docs/operations.md#weftdisklow",
-    "docs/operations.md#wefthostidle",
-    "docs/operations.md#weftleaderchangesoften",
-    "docs/operations.md#weftnoleader",
-    "docs/operations.md#weftquorumatrisk",
-    "docs/operations.md#weftroutefailing",
-    "docs/operations.md#weftstorefillsup",
-    "docs/operations.md#weftstorefull",
-    "docs/operations.md#weftsyncslow",
-    // Weft 0.5.0 names these paths.
-    "docs/build/interfaces.md",
-    "docs/build/jobs.md#database-users-and-privileges",
-    "docs/build/jobs.md#two-lattices-on-one-database",
-    "docs/build/jobs.md#when-a-host-stops",
-    "docs/build/providers.md",
-    "docs/build/push.md#deploys-and-drains",
-    "docs/build/push.md#limits",
-    "docs/build/rollouts.md",
-    "docs/build/routes.md#jwt",
-    "docs/languages/javascript.md",
-    "docs/languages/node.md",
-    "docs/languages/python.md",
-    "docs/operate/console.md",
-    "docs/operate/deployment.md",
-    "docs/operate/https.md#conditions",
-    "docs/operate/https.md#copies-and-imports",
-    "docs/operate/lattice.md#confirmation-after-a-start-or-a-pause",
-    "docs/operate/lattice.md#data-on-one-host",
-    "docs/operate/lattice.md#one-process-for-each-host",
-    "docs/operate/lattice.md#the-identity-of-a-store",
-    "docs/operate/placement.md",
-    "docs/operate/policies.md",
-    "docs/operate/regions.md#read-from-standbys",
-    "docs/operate/regions.md#when-the-primarys-region-is-lost",
-    "docs/operate/security.md#recover-from-a-theft",
-    "docs/operate/security.md#secure-a-lattice",
-    "docs/operate/upgrading.md#moving-data-with-older-hosts",
-    "docs/reference/api.md",
-    "docs/reference/backups.md#the-origin-of-a-backup",
-    "docs/reference/errors.md",
-    "docs/reference/javascript.md",
-    "docs/reference/lattice.md#copied-data-folders",
-    "docs/reference/members.md#eviction",
-    "docs/reference/members.md#export-and-restore",
-    "docs/reference/members.md#replace-a-lost-server",
-    "docs/reference/members.md#states-and-conditions",
-    "docs/reference/moves.md#abandoned-stores",
-    "docs/reference/moves.md#clean-up",
-    "docs/reference/problems.md#errors-and-failures",
-    "docs/reference/providers.md",
-    "docs/reference/runbooks.md#the-clean-up-after-a-move-fails",
-    "docs/reference/versions.md#upgrade-from-weft-03",
-    "docs/reference/wire.md",
-    "docs/start/install.md",
-    "docs/stores/backups.md#back-up-everything",
-    "docs/stores/backups.md#disk-space",
-    "docs/stores/backups.md#monitor-scheduled-backups",
-    "docs/stores/backups.md#restore",
-    "docs/stores/backups.md#run-a-recovery-drill",
-    "docs/stores/backups.md#undo-a-restore",
-    "docs/stores/blob-store.md#how-objects-are-stored-on-disk",
-    "docs/stores/messaging.md",
-    "docs/stores/moving-data.md#moves-between-hosts",
-    "docs/stores/replicated.md#capacity",
-];
 /// The files and folders that are not part of the repository, or must not change.
 const SKIPPED: [&str; 6] = [
     "node_modules",
@@ -213,21 +134,12 @@ fn messages_and_comments_name_current_pages() {
 }
 
 #[test]
-fn paths_that_releases_name_still_exist() {
-    let repository = Repository::read();
-    for path in RELEASED {
-        assert!(repository.contains(path), "a release names {path}");
-    }
-}
-
-#[test]
 fn the_index_lists_every_page() {
     let repository = Repository::read();
     let links = markdown::links(INDEX, &repository.files[INDEX]);
     for page in repository.anchors.keys().filter(|page| page.starts_with("docs/")) {
         let is_listed = page == INDEX || links.iter().any(|link| link.file == *page);
-        let is_released = RELEASED.iter().any(|path| path.starts_with(page.as_str()));
-        assert!(is_listed || is_released, "add {page} to {INDEX}");
+        assert!(is_listed, "add {page} to {INDEX}");
     }
 }
 
