@@ -2,7 +2,8 @@
 # Makes the folder of a release beside this file, from its `app.yaml`: `single` is the data folder of a host by itself, `h1` and
 # `h2` are those of a controller and its follower. What is in `components` belongs into the folder `artifacts` of each.
 # `v1` to `v3` are those of three controllers that vote, if the release has a replicated control store.
-# `answers.json` is what commands told of `single`; the other files are of the release's own documents.
+# `answers.json` is what commands told of `single`; the other files are of the release's own documents. Only the last release
+# keeps `commands.bash`, `metrics.md`, `openapi.json` and `wire.md`, because they describe programs and no data.
 #
 # If the folder contains `work.yaml`, the script also needs `resilient.wasm` in GUESTS, and also makes these fixtures:
 # - `work` is the data folder of a single host with jobs, a key that expires and a scheduled backup.
@@ -19,6 +20,12 @@
 # - `ordered` is the data folder of a controller with an ordered subscription, and `jetstream` has its stream, in which five messages wait.
 # - `server` and `member` are the data folders of two joined machines at 127.0.5.1. Their logins expire, and are renewed when they start.
 # - `https` is the data folder of a single host with a certificate for shop.example.com, which lasts 20 years. `https.pem` is its root.
+#
+# If the folder contains `expiring.yaml`, the script also needs `backend.wasm` in GUESTS, redis-server in REDIS_SERVER, and s3s-fs in S3_SERVER.
+# It then also makes these fixtures, which need Weft 0.6 or later:
+# - `expiring` is the data folder of a controller, and `buckets` has its keys on NATS, with two lasting markers and two reminders.
+# - `backed` is the data folder of a single host with a provider whose backend is an actor.
+# - `lattice-backup` contains a backup of a joined lattice at 127.0.6.1, and its recovery key.
 #
 #   COMMIT=73a01f6 WEFT=.../weft NATS_SERVER=.../nats-server GUESTS=.../target/guests ./make.sh
 #
@@ -267,3 +274,46 @@ sed 's|path: / }|path: /, host: shop.example.com }|; /secrets:/,/password:/d' ap
 "$WEFT" https enable --yes --directory https://127.0.0.1:42223/dir --data "$work/https"
 until "$WEFT" get certificates --data "$work/https" | grep -q ' valid '; do sleep 0.2; done
 keep https $pid
+
+[ -e expiring.yaml ] || exit 0
+url=nats://127.0.0.1:42225
+"$NATS_SERVER" -a 127.0.0.1 -p 42225 -m 42226 --jetstream --store_dir "$work/expiring-nats" >"$work/expiring-nats.log" 2>&1 &
+nats_pid=$!
+sleep 1
+start expiring host --nats "$url" --name expiring --controller
+cp expiring.yaml "$work"
+"$WEFT" deploy "$work/expiring.yaml" --nats "$url"
+for key in plain deleted expired due later; do curl -sSf "$http/kv/set-if-absent?key=$key&value=first"; done
+curl -sSf "$http/kv/delete-if-equal?key=deleted&expected=first" "$http/kv/expire?key=expired&ttl=1000"
+# The host has marked the expired key when its reminder is gone, which leaves one subject for each key.
+until curl -sSf 'http://127.0.0.1:42226/jsz?streams=true' | grep -A20 '"name": "KV_' | grep -q '"num_subjects": 5,'; do sleep 1; done
+curl -sSf "$http/kv/set?key=later&value=second&ttl=$((10 * year_ms))" "$http/kv/set?key=due&value=second&ttl=30000"
+stop expiring $pid
+cp -r "$work/expiring" expiring
+kill $nats_pid; wait $nats_pid || true
+rm -rf buckets
+cp -r "$work/expiring-nats/jetstream" buckets
+
+"$REDIS_SERVER" --bind 127.0.0.1 --port 24223 --save '' >"$work/redis.log" 2>&1 &
+start backed up
+cp backed.yaml "$GUESTS/backend.wasm" "$work"
+printf 'hunter2' | "$WEFT" secret put backed/password --data "$work/backed"
+"$WEFT" deploy "$work/backed.yaml" --data "$work/backed"
+curl -sSf --data-binary '{"sql":"PING"}' "$http/query"
+stop backed $pid
+cp -r "$work/backed" backed
+
+mkdir -p "$work/s3/weft"
+"$S3_SERVER" --host 127.0.0.1 --port 24224 --access-key the-id --secret-key the-key "$work/s3" >"$work/s3.log" 2>&1 &
+machine lost start --address 127.0.6.1 --http 127.0.6.1:18080
+on_lost() { "$WEFT" "$@" --data "$work/lost"; }
+printf 'hunter2' | on_lost secret put kept/password
+printf 'the-key' | on_lost secret put backups/s3-key
+cp app.yaml archive.yaml "$work"
+on_lost deploy "$work/app.yaml"
+on_lost deploy "$work/archive.yaml"
+rm -rf lattice-backup
+mkdir lattice-backup
+on_lost lattice backup --to backups/archive --recovery-key lattice-backup/recovery.key
+find "$work/s3/weft" -name '*.tar' -exec cp {} lattice-backup/backup.tar ';'
+[ -s lattice-backup/backup.tar ]
