@@ -114,8 +114,7 @@ def prepare() -> None:
     # The second step reports a module that fails, together with the line that imports it.
     with settings.noting_misses():
         for name in weft_config.MODULES:
-            if name != "weft_http" and not name.startswith("weft_http."):
-                _try_import(name)
+            _try_import(name)
     warm.warm_frameworks(_Finalizer)
     gc.collect()
     gc.freeze()
