@@ -17,6 +17,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -24,6 +25,7 @@ import stubs
 from weft_build import fail, layout, requirements, run
 from weft_build.layout import Layout, files_in
 from weft_build.packages import Environment
+from weft_sdk._bindings import python_name
 
 SDK = Path(__file__).resolve().parent
 WORLD = "weft-actor"
@@ -33,7 +35,7 @@ MISSED_EARLY = "weft: a package has read these variables too early: "
 # The second step prints this line if top-level code has used its own default of a variable.
 MISSED_VARIABLES = re.compile(r"^weft: (missed-variables .*)\n?", re.MULTILINE)
 
-# The names in wit_world.imports. By default, a name changes when another package has an interface of that name.
+# The names in wit_world.imports. Any other name changes when another package has an interface of that name.
 NAMES = {
     "wasi:blobstore/types@0.2.0-draft": "blobstore_types",
     "wasi:cli/stderr@0.2.10": "wasi_stderr",
@@ -162,6 +164,21 @@ class Interpreter(NamedTuple):
     imports_packages: bool
 
 
+def module_names(interfaces: Collection[str], fixed: dict[str, str]) -> dict[str, str]:
+    """Returns the name of each interface's module, which contains the package and the version only if it needs them."""
+    unversioned = [interface.partition("@")[0] for interface in interfaces]
+    short = [name.rpartition("/")[2] for name in set(unversioned)]
+
+    names = {}
+    for interface, name in zip(interfaces, unversioned, strict=True):
+        if unversioned.count(name) > 1:
+            name = interface
+        elif short.count(name.rpartition("/")[2]) == 1:
+            name = name.rpartition("/")[2]
+        names[interface] = fixed.get(interface) or python_name(name)
+    return names
+
+
 def write_types(tool: list[str], actor: str, environment: Environment) -> None:
     """Lets editors and type checkers find the SDK and the types of the actor's imports."""
     (environment.site_packages / "weft-sdk.pth").write_text(f"{SDK}\n")
@@ -181,8 +198,11 @@ def build_interpreter(actor: str, cache: Path, environment: Environment, wanted:
 
     os.environ["VIRTUAL_ENV"] = str(environment.folder)
     tool = [environment.python, str(environment.folder / "bin/componentize-py"), "--quiet"]
-    tool += ["--wit-path", str(cache / "wit"), "--world", WORLD]
-    tool += [f"--import-interface-name={interface}={name}" for interface, name in NAMES.items()]
+    tool += ["--wit-path", str(cache / "wit"), "--world", WORLD, "--bindings-module", "wit_world"]
+    # Without these options, each module is nested in packages, as in `wit_world.imports.wasi.http_v0_2.types`.
+    for direction, fixed in (("import", NAMES), ("export", {})):
+        names = module_names(wanted.world[f"{direction}s"], fixed)
+        tool += [f"--{direction}-interface-name={interface}={name}" for interface, name in names.items()]
     if Path("wit").exists():
         write_types(tool, actor, environment)
 

@@ -5,17 +5,7 @@ step, and loads the actor's own files. Every call then starts from the state tha
 state after the start-up if those files need a host.
 """
 
-import functools
-from collections.abc import Callable
-
-from . import loading
-from .exports import Export
+from . import exports, loading
 
 loading.prepare()
-
-
-def __getattr__(name: str) -> Callable[[], Export]:
-    """componentize-py asks for the class of each exported interface."""
-    if not name[0].isupper():
-        raise AttributeError(name)
-    return functools.partial(Export, name, loading.load)
+exports.register(loading.load)

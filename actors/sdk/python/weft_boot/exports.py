@@ -5,6 +5,7 @@ import functools
 import importlib
 import inspect
 import os
+import pkgutil
 import random
 import re
 import sys
@@ -33,11 +34,27 @@ FIXED_TEXT = "trap: the actor failed"
 class Export:
     """Stands for a class of the app, which does not exist yet when componentize-py asks for it."""
 
-    def __init__(self, name: str, load: Callable[[bytes], str]) -> None:
-        self._name = name
-        self.weft_boot = load
+    _name: str
+    _protocol: type
+
+    def __init__(self) -> None:
         self.weft_start = _reporting(_start, None)
         _exports.append(self)
+
+
+def register(load: Callable[[bytes], str]) -> None:
+    """Gives componentize-py a class for the world's own functions, and a class for each exported interface."""
+
+    def add(module: ModuleType, name: str, protocol: type) -> None:
+        module.guest(type(name, (Export,), {"_name": name, "_protocol": protocol, "weft_boot": staticmethod(load)}))
+
+    # An app implements the world's own functions in a class of this name.
+    add(wit_world, "WitWorld", wit_world.WorldExports)
+
+    interfaces: Any = getattr(wit_world, "exports", None)
+    for found in pkgutil.iter_modules(interfaces.__path__ if interfaces else []):
+        name = "".join(word.capitalize() for word in found.name.split("_"))
+        add(getattr(interfaces, found.name), name, getattr(interfaces, name))
 
 
 def _read_variables() -> None:
@@ -142,9 +159,7 @@ def _synchronous(function: Callable[..., Any], declared: Callable[..., Any]) -> 
 def _functions() -> Iterator[tuple[Export, str, Callable[..., Any]]]:
     """Yields each function that the app must implement, with its name and its declaration."""
     for export in _exports:
-        name = export._name
-        protocol = getattr(wit_world, name, None) or getattr(importlib.import_module("wit_world.exports"), name)
-        for method, declared in vars(protocol).items():
+        for method, declared in vars(export._protocol).items():
             if not method.startswith("_") and method not in ("weft_boot", "weft_start"):
                 yield export, method, declared
 
@@ -175,5 +190,5 @@ def connect(app: ModuleType) -> None:
         if typed and not inspect.iscoroutinefunction(declared):
             function = values.checked_export(function, typed, values.argument_count(implementation, typed))
 
-        raises = re.search(r"Raises: `\w+\.Err\((?:wit_world\.imports\.)?(.*)\)`", declared.__doc__ or "")
+        raises = re.search(r"Raises: `\w+\.Err\((.*)\)`", declared.__doc__ or "")
         setattr(export, method, wrapped(function, raises[1] if raises else None, typed is not None))

@@ -26,7 +26,7 @@ MODIFIED = 315532800
 LEFT_OUT = ("__pycache__", "ensurepip", "idlelib", "pydoc_data", "test", "tests", "tkinter", "turtledemo", "venv")
 LEFT_OUT_SUFFIXES = (".a", ".c", ".dylib", ".h", ".pxd", ".pyc", ".pyi", ".pyx", ".so", "RECORD")
 # componentize-py links these libraries into the interpreter.
-LIBRARY_SUFFIX = ".cpython-314-wasm32-wasi.so"
+LIBRARY_SUFFIX = ".cpython-315-wasm32-wasi.so"
 
 # The length and the compressed bytes of each file, and the names in each folder.
 files: dict[str, tuple[int, bytes]] = {}

@@ -79,7 +79,7 @@ class Environment:
         needed = self.needed_for(modules, with_extras=False)
         wanted = {}
         if "sqlalchemy" in needed and (2,) <= self._version_of("sqlalchemy") < (2, 0, 41):
-            wanted["sqlalchemy"] = (">=2.0.41,<2.1", "is older than the actor's Python 3.14")
+            wanted["sqlalchemy"] = (">=2.0.41,<2.1", "is older than the actor's Python 3.15")
         if {"pydantic", "pydantic_core"} <= needed and self.installed["pydantic"].version != pydantic_core.PYDANTIC:
             wanted["pydantic"] = (f"=={pydantic_core.PYDANTIC}", "has no core for Wasm")
 
@@ -133,5 +133,5 @@ class Environment:
         found = {name: native for name in candidates if self._is_native(name)}
 
         if "pydantic" in needed and "pydantic" not in named and self._version_of("pydantic") < (2,):
-            found["pydantic"] = "1 does not run on the actor's Python 3.14: use pydantic 2"
+            found["pydantic"] = "1 does not run on the actor's Python 3.15: use pydantic 2"
         return [f"{name} {reason}" for name, reason in sorted(found.items())]

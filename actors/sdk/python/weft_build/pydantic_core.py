@@ -19,9 +19,9 @@ PYDANTIC = "2.14.4"
 VERSION = "2.50.5"
 SOURCE_SHA256 = "1e740886083ff95530d694e6a3f09ed914bcf92a496d16acd307c6c3484fc36d"
 TARGET = "wasm32-wasip2"
-LIBRARY = "_pydantic_core.cpython-314-wasm32-wasi.so"
+LIBRARY = "_pydantic_core.cpython-315-wasm32-wasi.so"
 
-INTERPRETER = "implementation=CPython version=3.14 shared=true abi3=false pointer_width=32"
+INTERPRETER = "implementation=CPython version=3.15 shared=true abi3=false pointer_width=32"
 # Without the last two flags, the library exports so many symbols that hosts refuse the component.
 LINKER_FLAGS = """--shared --experimental-pic --skip-wit-component --unresolved-symbols=import-dynamic
     --no-export-dynamic -Bsymbolic"""
