@@ -206,8 +206,9 @@ def build_interpreter(actor: str, cache: Path, environment: Environment, wanted:
     if Path("wit").exists():
         write_types(tool, actor, environment)
 
-    paths = ["-p", str(cache / "config"), "-p", str(SDK)]
-    run(*tool, "componentize", *paths, "weft_boot", "--output", str(cache / "interpreter.wasm"))
+    # A world with an `async` function would otherwise get an interpreter for WASI 0.3, but the SDK needs WASI 0.2.
+    options = ["--target", "wasm32-wasip2", "-p", str(cache / "config"), "-p", str(SDK)]
+    run(*tool, "componentize", *options, "weft_boot", "--output", str(cache / "interpreter.wasm"))
     # Wizer removes every export with the name of the function that it calls, but the core module's export must stay.
     # Only the component's export therefore gets that name.
     before, _, after = (cache / "interpreter.wasm").read_bytes().rpartition(b"\x00\x09weft-boot\x01")
