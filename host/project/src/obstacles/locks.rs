@@ -262,7 +262,7 @@ fn check_versions(folder: &Path, obstacles: &mut Obstacles) {
             {
                 let line = text[..found.get_match().start()].matches('\n').count() + 1;
                 let reason = format!(
-                    "{} does not run in an actor, which has Python 3.14: use {oldest} or newer, and upgrade the other packages with it",
+                    "{} does not run in an actor, which has Python 3.15: use {oldest} or newer, and upgrade the other packages with it",
                     &found[1]
                 );
                 obstacles.add_package(format!("{file}:{line}"), name, &reason);

@@ -108,7 +108,7 @@ const OF_PYTHON: [(&str, &str); 13] = [
     ("cachetools aiocache", CACHE),
     (
         "distutils imp cgi crypt imghdr pipes asyncore",
-        "is not part of the actor's Python 3.14: use its replacement",
+        "is not part of the actor's Python 3.15: use its replacement",
     ),
 ];
 
