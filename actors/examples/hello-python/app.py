@@ -1,8 +1,8 @@
 """The smallest actor in Python: componentize-py makes classes of wasi:http's interfaces."""
 
 from componentize_py_types import Ok
-from wit_world import exports
-from wit_world.imports.types import (
+from wit.exports.wasi.http_v0_2 import IncomingHandler, incoming_handler
+from wit.imports.wasi.http_v0_2.types import (
     Fields,
     IncomingRequest,
     OutgoingBody,
@@ -13,7 +13,8 @@ from wit_world.imports.types import (
 TEXT = b"Hello from Python\n"
 
 
-class IncomingHandler(exports.IncomingHandler):
+@incoming_handler.guest
+class Hello(IncomingHandler):
     def handle(self, request: IncomingRequest, response_out: ResponseOutparam) -> None:
         headers = Fields.from_list(
             [

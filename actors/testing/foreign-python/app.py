@@ -4,30 +4,28 @@
 """
 
 from componentize_py_types import Err, Ok
-from wit_world import exports
-from wit_world.imports import (
-    atomics,
-    blobstore,
-    consumer,
-    lattice,
-    query,
-    reveal,
-    wasi_keyvalue_store as store,
-    wasmcloud_secrets_store as secrets,
-)
-from wit_world.imports.wasi_blobstore_types import IncomingValue, OutgoingValue
-from wit_world.imports.wasi_http_types import (
+from wit.exports.wasi.http_v0_2 import IncomingHandler, incoming_handler
+from wit.exports.wasmcloud.messaging_v0_2 import Handler, handler
+from wit.imports.wasi.blobstore_v0_2_0_draft import blobstore
+from wit.imports.wasi.blobstore_v0_2_0_draft.types import IncomingValue, OutgoingValue
+from wit.imports.wasi.http_v0_2.types import (
     Fields,
     IncomingRequest,
     OutgoingBody,
     OutgoingResponse,
     ResponseOutparam,
 )
-from wit_world.imports.wasmcloud_messaging_types import BrokerMessage
-from wit_world.imports.wasmcloud_postgres_types import PgValue_Int4
+from wit.imports.wasi.keyvalue_v0_2_0_draft import atomics, store
+from wit.imports.wasmcloud.bus_v2 import lattice
+from wit.imports.wasmcloud.messaging_v0_2 import consumer
+from wit.imports.wasmcloud.messaging_v0_2.types import BrokerMessage
+from wit.imports.wasmcloud.postgres_v0_1_1_draft import query
+from wit.imports.wasmcloud.postgres_v0_1_1_draft.types import PgValue_Int4
+from wit.imports.wasmcloud.secrets_v0_1_0_draft import reveal, store as secrets
 
 
-class IncomingHandler(exports.IncomingHandler):
+@incoming_handler.guest
+class Requests(IncomingHandler):
     def handle(self, request: IncomingRequest, response_out: ResponseOutparam) -> None:
         try:
             text = heard() if request.path_with_query() == "/heard" else everything()
@@ -36,7 +34,8 @@ class IncomingHandler(exports.IncomingHandler):
         answer(response_out, text.encode())
 
 
-class Handler(exports.Handler):
+@handler.guest
+class Messages(Handler):
     def handle_message(self, msg: BrokerMessage) -> None:
         store.open("foreign").set("heard", msg.body)
 
