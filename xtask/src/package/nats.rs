@@ -10,17 +10,17 @@ use super::{LIMIT, debian_name, new_file};
 use crate::cache::Cache;
 use crate::sh;
 
-const VERSION: &str = "v2.15.1";
+const VERSION: &str = "v2.15.4";
 const RELEASES: &str = "https://github.com/nats-io/nats-server/releases/download";
 /// The SHA-256 of the archive for each architecture, as in the file SHA256SUMS of the release.
 const CHECKSUMS: [(&str, &str); 2] = [
     (
         "x86_64",
-        "bf5edc7b1ce98e885c368cb43a886eb148dc5d0551d99f3cf6141fb5e1954c70",
+        "f18e89a0646174fef4eae3ba9f6e8bec96f277657f089f1c2e6b51d3f37b9d85",
     ),
     (
         "aarch64",
-        "e2fbab4cad7d3c76e3052eb959570393c9d73ba756b70bf8e9eea61e9ae6d49c",
+        "8ce448e40add804c5ed7be3fffe6d0e821d62afe4206c3241dad5c1266434d93",
     ),
 ];
 const NOTICE: &str = "nats-server is copyright The NATS Authors. Like Weft, it is licensed under the Apache License 2.0.\n\
