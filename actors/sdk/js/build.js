@@ -5,7 +5,7 @@
 // they produce an engine that is kept in build/.cache. Each later build runs the top-level code in that engine, and
 // stores the resulting memory in the component. With a condition, the build resolves the `imports` and `exports` of
 // packages under that condition, and writes build/ACTOR-NAME.wasm. With `--portable`, the component imports only what
-// it uses, and only interfaces that Weft 0.3 has. `--main FILE` names another first module, and `weft import` writes the
+// it uses, and reads rows without `weft:sql-batch`. `--main FILE` names another first module, and `weft import` writes the
 // options for a Cloudflare Worker. With `--start-once`, all calls may share the time and the random values of top-level code.
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { targetOf } from "./tools/options.js";

@@ -68,7 +68,7 @@ export const nodeModules = ({ alias, hasSockets, isServer }) => ({
         const name = path.replace(/^node:|\/$/g, "");
         // The SDK's `util` uses the package assert, which needs the package util.
         if (pluginData || path === "util/" || Object.hasOwn(alias, path)) return null;
-        // The Node.js that runs the build may be older than this module.
+        // An app may import a module that only a later Node.js has.
         if (!isBuiltin(path.replace(/\/$/, "")))
           return path.startsWith("node:") ? { path: name, namespace: "unknown" } : null;
         if (!isServer && !path.startsWith("node:") && !importer.startsWith(SDK) && name !== "buffer") {

@@ -48,12 +48,12 @@ const OF_RUNTIME = [
 /** The interfaces that only an actor with `@opentelemetry/api` imports. */
 const OF_TELEMETRY = ["wasi:otel/metrics@0.2.0-rc.2", "wasi:otel/tracing@0.2.0-rc.2"];
 
-/** Only an actor that awaits calls imports this interface, so that other actors also run on hosts of Weft 0.4. */
+/** Only an actor that awaits calls imports this interface, because it raises the host's limit on handles. */
 const AWAITED = "weft:awaited/awaited-calls@0.1.0";
 
 const SQL_ERRORS = "weft:sql-errors/server-errors@0.1.0";
 
-/** Only an actor that uses them imports these interfaces, because they need a link or hosts of Weft 0.5. */
+/** Only an actor that uses these interfaces imports them. Unlike `INTERFACES`, they are never spare imports. */
 const ON_DEMAND = [
   "wasi:sockets/instance-network@0.2.10",
   "wasi:sockets/ip-name-lookup@0.2.10",

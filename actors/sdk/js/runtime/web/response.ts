@@ -78,7 +78,7 @@ export class Response {
     requireArguments(arguments.length, 1, "redirect");
     const { href } = globalThis.location ? new URL(url, location.href) : new URL(url);
     if (!REDIRECTS.includes(status & 0xffff)) throw new RangeError(`${status} is not the status of a redirect`);
-    // The standard makes these headers immutable, but apps for Weft 0.3 change them.
+    // The standard makes these headers immutable, but here an app may change them.
     return withState(stateOf(null, { status, headers: { location: href } }));
   }
 

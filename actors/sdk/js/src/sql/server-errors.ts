@@ -1,4 +1,4 @@
-// Makes the errors of statements carry the fields of Postgres. An actor with this module needs hosts of Weft 0.5.
+// Makes the errors of statements carry the fields of Postgres.
 import { lastFailure } from "weft:sql-errors/server-errors@0.1.0";
 import { source } from "./failures.ts";
 

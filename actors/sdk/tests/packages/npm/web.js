@@ -45,8 +45,7 @@ const bytes = (len, value = 1) => new Uint8Array(len).fill(value);
 const failure = (promise) =>
   promise.then(
     () => "no failure",
-    // Node 20 ends one of the standard names with "Exception".
-    ({ name }) => name.replace("Exception", "Error"),
+    ({ name }) => name,
   );
 const sorted = (object) =>
   Object.entries(object)
