@@ -1,25 +1,23 @@
 // Tests the warnings about patches that do not match, and the formats that replace the polyfills of Intl. `npm run check` runs this file.
 import assert from "node:assert/strict";
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { runInNewContext } from "node:vm";
 import { build } from "esbuild";
 import { needsIntl } from "../js/tools/intl.js";
 import { PATCHES, checkPatchedFiles, patched } from "../js/tools/patches.js";
 
-const project = mkdtempSync(`${tmpdir()}/adaptations-`);
-after(() => rmSync(project, { recursive: true }));
-
-/** Installs a package without code, and returns the path of one of its files. */
-function fileOf(name, version, file) {
-  mkdirSync(`${project}/node_modules/${name}`, { recursive: true });
-  writeFileSync(`${project}/node_modules/${name}/package.json`, JSON.stringify({ version }));
-  return `${project}/node_modules/${name}/${file}`;
-}
-
 test("a patch that does not match names its package once, unless it only saves time", (context) => {
+  using project = mkdtempDisposableSync(`${tmpdir()}/adaptations-`);
+  /** Installs a package without code, and returns the path of one of its files. */
+  function fileOf(name, version, file) {
+    mkdirSync(`${project.path}/node_modules/${name}`, { recursive: true });
+    writeFileSync(`${project.path}/node_modules/${name}/package.json`, JSON.stringify({ version }));
+    return `${project.path}/node_modules/${name}/${file}`;
+  }
+
   const { mock } = context.mock.method(console, "error", () => {});
   const apply = (path, text) =>
     patched(
