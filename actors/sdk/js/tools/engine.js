@@ -74,6 +74,10 @@ async function splice(wit, features) {
   const lib = new URL("../lib/", import.meta.resolve("@bytecodealliance/componentize-js"));
   const { splicer } = await import(new URL("spidermonkey-embedding-splicer.js", lib).href);
   const { componentNew, metadataAdd, parse, preview1AdapterReactorPath } = await import("@bytecodealliance/jco");
+  // The splicer is a Wasm module that can read only the folders which it is given.
+  const { _addPreopen } = await import("@bytecodealliance/preview2-shim/filesystem");
+  // @ts-expect-error: tsc takes the package's types for browsers, in which the second parameter is not a path.
+  _addPreopen(wit, wit);
   try {
     /** @type {Uint8Array} */
     let bare = readFileSync(new URL("starlingmonkey_embedding.wasm", lib));
