@@ -36,7 +36,7 @@ class Dialect(PGDialect_psycopg2):
     server_version_info = (14, 0)
     default_schema_name = "public"
     _backslash_escapes = False
-    # These numbers keep an INSERT of many rows below the limit that older hosts have on the length of a statement.
+    # A host accepts 16 MiB of parameters in a statement. With SQLAlchemy's defaults, 1,000 rows of 20 KB exceed that.
     insertmanyvalues_page_size = 500
     insertmanyvalues_max_parameters = 2000
 
