@@ -54,7 +54,10 @@ def register(load: Callable[[bytes], str]) -> None:
     interfaces: Any = getattr(wit_world, "exports", None)
     for found in pkgutil.iter_modules(interfaces.__path__ if interfaces else []):
         name = "".join(word.capitalize() for word in found.name.split("_"))
-        add(getattr(interfaces, found.name), name, getattr(interfaces, name))
+        # If the world also imports the interface, the attribute is the import's module, which has the app's types.
+        attribute = getattr(interfaces, found.name)
+        add(importlib.import_module(f"wit_world.exports.{found.name}"), name, getattr(interfaces, name))
+        setattr(interfaces, found.name, attribute)
 
 
 def _read_variables() -> None:
