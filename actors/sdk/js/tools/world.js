@@ -232,9 +232,11 @@ async function componentType(witPath, actor) {
     const [section] = WebAssembly.Module.customSections(new WebAssembly.Module(Buffer.from(module)), "component-type");
     return await print(new Uint8Array(section));
   } catch (error) {
-    // Only this tool names the file, the line and the reason.
-    generateTypes(witPath, `${witPath}/types`, actor);
-    throw new BuildError(`the WIT of ${actor} is invalid:\n${Object(error).message.replaceAll(witPath, "wit")}`);
+    // jco does not name the file and the line.
+    const args = ["resolve-world", witPath, `${actor}-actor`];
+    const { stderr } = spawnSync(process.env.WEFT_PROGRAM ?? "weft", args, { encoding: "utf8" });
+    const reason = stderr?.replace(/^weft: /, "").trim() || Object(error).message;
+    throw new BuildError(`the WIT of ${actor} is invalid:\n${reason.replaceAll(witPath, "wit")}`);
   }
 }
 

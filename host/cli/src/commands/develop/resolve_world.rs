@@ -1,4 +1,4 @@
-//! `weft resolve-world`: the step of the Python SDK's build that reads the types of an actor's world.
+//! `weft resolve-world`: reads the types of an actor's world for the SDKs' builds, or says where its WIT is invalid.
 
 use std::path::PathBuf;
 
