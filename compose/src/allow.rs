@@ -113,12 +113,6 @@ impl AllowPattern {
         matches!(self.scheme, Scheme::Tcp | Scheme::Udp)
     }
 
-    /// Whether the pattern is for HTTP and a single port. Hosts of every version can read such a pattern.
-    pub fn is_one_http_port(&self) -> bool {
-        matches!(self.scheme, Scheme::Http | Scheme::Https | Scheme::Any)
-            && self.ports.is_none_or(|(first, last)| first == last)
-    }
-
     fn matches_host(&self, host: &str) -> bool {
         let host = host
             .trim_start_matches('[')
@@ -338,7 +332,7 @@ fn host_of(text: &str) -> Result<Host, &'static str> {
         },
         (None, Some(_)) => Err(PATH),
         (None, None) => {
-            let name = text.strip_prefix("*.").unwrap_or(text);
+            let name = text.trim_prefix("*.");
             // Some resolvers read `1.2.3` and `0x7f.1` as addresses.
             let number = name
                 .rsplit('.')

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use crate::encoding::known_version;
 use crate::fault::Spanned;
 use crate::name::ProviderName;
-use crate::release::Release::V0_3;
 use crate::trigger::schedule::{EVERY_LEN_MAX, Timetable};
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional, required};
@@ -178,7 +177,6 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         required(
             "every",
-            V0_3,
             "Cron expression in UTC, as in a schedule, such as `@hourly` or `0 3 * * *`.",
             Shape::Text {
                 len_max: EVERY_LEN_MAX,
@@ -186,13 +184,11 @@ pub(crate) static KEYS: Object = Object {
         ),
         required(
             "to",
-            V0_3,
             "Provider of this app with the capability `blob-store` that receives the backups.",
             Shape::Label,
         ),
         optional(
             "keep",
-            V0_3,
             "Number of backups that are kept. The oldest is deleted once a new one is complete. Default: 24.",
             Shape::Count(1..=KEEP_MAX),
         ),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use strum::VariantNames;
 
-use crate::release::Release::{self, V0_1, V0_2, V0_5, V0_6};
+use crate::release::Release;
 
 /// The kind of service that a provider offers to actors.
 #[derive(
@@ -94,15 +94,10 @@ pub enum OptionValue {
 }
 
 /// An option that selects the backend's data.
-const fn option(
-    name: &'static str,
-    since: Release,
-    about: &'static str,
-    value: OptionValue,
-) -> BackendOption {
+const fn option(name: &'static str, about: &'static str, value: OptionValue) -> BackendOption {
     BackendOption {
         name,
-        since,
+        since: Release::OLDEST,
         about,
         value,
         is_operational: false,
@@ -110,49 +105,39 @@ const fn option(
 }
 
 /// An option that only changes how the backend works or authenticates.
-const fn operational(
-    name: &'static str,
-    since: Release,
-    about: &'static str,
-    value: OptionValue,
-) -> BackendOption {
+const fn operational(name: &'static str, about: &'static str, value: OptionValue) -> BackendOption {
     BackendOption {
         is_operational: true,
-        ..option(name, since, about, value)
+        ..option(name, about, value)
     }
 }
 
 const CACHE: BackendOption = operational(
     "cacheMiB",
-    V0_1,
     "Size of the page cache, in MiB. Default: 16 with `redb`, 2 for each connection with `sqlite`.",
     OptionValue::Number { min: 1, max: 65_536 },
 );
 
 const OBJECT: BackendOption = operational(
     "objectMiB",
-    V0_1,
     "Maximum size of an object, in MiB. Default: 5120.",
     OptionValue::Number { min: 1, max: 5_120 },
 );
 
 const CA_FILE: BackendOption = operational(
     "caFile",
-    V0_1,
     "Path of a PEM file on each host with the CA certificates to trust. Default: the system's certificates.",
     OptionValue::Text,
 );
 
 const TIMEOUT_MS: BackendOption = operational(
     "timeoutMs",
-    V0_1,
     "Maximum time of an operation, in milliseconds. Default: 2000, or 5000 on the NATS servers of the lattice.",
     OptionValue::Number { min: 1, max: 60_000 },
 );
 
 const TTL_SECONDS: BackendOption = operational(
     "ttlSeconds",
-    V0_1,
     "Time to live of a value after its last write, in seconds. Default: unlimited.",
     // Ten years, which all clocks and servers support.
     OptionValue::Number {
@@ -163,7 +148,6 @@ const TTL_SECONDS: BackendOption = operational(
 
 const CONNECTIONS: BackendOption = operational(
     "connections",
-    V0_1,
     "Maximum number of connections of each host. Default: 8 with `redis`, 10 with `postgres` and `actor`.",
     OptionValue::Number { min: 1, max: 1_000 },
 );
@@ -171,7 +155,6 @@ const CONNECTIONS: BackendOption = operational(
 const OF_ACTOR: &[BackendOption] = &[
     option(
         "url",
-        V0_6,
         "Address of the store, which the host passes to each instance of the actor. Its form depends on the actor.",
         OptionValue::Text,
     ),
@@ -181,31 +164,26 @@ const OF_ACTOR: &[BackendOption] = &[
 const REDIS: &[BackendOption] = &[
     option(
         "url",
-        V0_1,
         "Address of the server: `redis://USER:PASSWORD@HOST:PORT/DATABASE`, or `rediss://` for TLS. Several addresses are separated by spaces.",
         OptionValue::Text,
     ),
     option(
         "deployment",
-        V0_1,
         "Kind of deployment: `server`, `sentinel` (`url` has the addresses of the sentinels) or `cluster`. Default: `server`.",
         OptionValue::Text,
     ),
     option(
         "service",
-        V0_1,
         "Name of the service that the sentinels monitor. Required if `deployment` is `sentinel`.",
         OptionValue::Text,
     ),
     operational(
         "sentinelUser",
-        V0_2,
         "User name for the sentinels. Default: `default`.",
         OptionValue::Text,
     ),
     operational(
         "sentinelPassword",
-        V0_2,
         "Password for the sentinels. Default: none.",
         OptionValue::Text,
     ),
@@ -214,13 +192,11 @@ const REDIS: &[BackendOption] = &[
     CA_FILE,
     operational(
         "certFile",
-        V0_2,
         "Path of a PEM file on each host with a client certificate. Default: none.",
         OptionValue::Text,
     ),
     operational(
         "certKeyFile",
-        V0_2,
         "Path of a PEM file on each host with the key of `certFile`. Default: the key is read from `certFile`.",
         OptionValue::Text,
     ),
@@ -229,39 +205,34 @@ const REDIS: &[BackendOption] = &[
 
 const NATS_URL: BackendOption = option(
     "url",
-    V0_1,
     "Address of the server: `nats://USER:PASSWORD@HOST:PORT`, or `tls://` for TLS. Several servers of a cluster are separated by spaces. Default: the servers of the lattice.",
     OptionValue::Text,
 );
 
 const CREDS: BackendOption = operational(
     "creds",
-    V0_1,
     "Path of a NATS credentials file on each host.",
     OptionValue::Text,
 );
 
-const NKEY: BackendOption = operational("nkey", V0_1, "Seed of a NATS nkey.", OptionValue::Text);
+const NKEY: BackendOption = operational("nkey", "Seed of a NATS nkey.", OptionValue::Text);
 
-const TOKEN: BackendOption = operational("token", V0_1, "NATS authentication token.", OptionValue::Text);
+const TOKEN: BackendOption = operational("token", "NATS authentication token.", OptionValue::Text);
 
 const REPLICAS: BackendOption = operational(
     "replicas",
-    V0_1,
     "Number of replicas of buckets and streams that Weft creates in JetStream. Default: 1.",
     OptionValue::Number { min: 1, max: 5 },
 );
 
 const STORAGE: BackendOption = operational(
     "storage",
-    V0_1,
     "Storage of buckets and streams that Weft creates in JetStream: `file` or `memory`. Default: `file`.",
     OptionValue::Text,
 );
 
 const DOMAIN: BackendOption = option(
     "domain",
-    V0_2,
     "JetStream domain that stores the data, such as the hub's domain when connecting to a leaf node. Default: the \
      server's domain.",
     OptionValue::Text,
@@ -269,14 +240,12 @@ const DOMAIN: BackendOption = option(
 
 const API_PREFIX: BackendOption = option(
     "apiPrefix",
-    V0_2,
     "Subject under which the account imports the JetStream API of another account. Default: `$JS.API`.",
     OptionValue::Text,
 );
 
 const MAX_BYTES: BackendOption = operational(
     "maxBytes",
-    V0_2,
     "Maximum size of each bucket that Weft creates in JetStream, such as `512MiB`. Some accounts require it. Default: unlimited.",
     OptionValue::Text,
 );
@@ -292,7 +261,6 @@ const NATS: &[BackendOption] = &[
     CA_FILE,
     option(
         "bucket",
-        V0_1,
         "Name of the JetStream bucket, which is created if it does not exist. Default: `weft`.",
         OptionValue::Text,
     ),
@@ -313,7 +281,6 @@ const NATS_OBJECTS: &[BackendOption] = &[
     CA_FILE,
     option(
         "prefix",
-        V0_1,
         "Prefix of the names of JetStream object buckets. Default: `weft`.",
         OptionValue::Text,
     ),
@@ -335,13 +302,11 @@ const STREAM_OPTIONS: &[BackendOption] = &[
     CA_FILE,
     option(
         "stream",
-        V0_1,
         "Name of the JetStream stream. It is created if it does not exist, and so is the stream `NAME-dead` for dead letters. Default: `weft`.",
         OptionValue::Text,
     ),
     option(
         "subjects",
-        V0_1,
         "Subjects of links with `shared: true`, separated by spaces, which the stream stores too. Default: none.",
         OptionValue::Text,
     ),
@@ -349,25 +314,21 @@ const STREAM_OPTIONS: &[BackendOption] = &[
     STORAGE,
     option(
         "maxMiB",
-        V0_1,
         "Maximum size of a stream that Weft creates, in MiB. Default: 1024.",
         OptionValue::Number { min: 1, max: 1 << 30 },
     ),
     option(
         "maxAgeHours",
-        V0_1,
         "Time for which messages, and groups without members, are kept, in hours. Default: 168.",
         OptionValue::Number { min: 1, max: 87_600 },
     ),
     option(
         "maxDeliver",
-        V0_1,
         "Maximum number of deliveries of a message before it becomes a dead letter. Default: 5.",
         OptionValue::Number { min: 1, max: 1_000 },
     ),
     option(
         "ackWaitMs",
-        V0_1,
         "Time after which the server delivers a message again if its host reports nothing about it, in milliseconds. Default: 30000.",
         OptionValue::Number {
             min: 1_000,
@@ -381,7 +342,6 @@ const SQLITE: &[BackendOption] = &[
     CACHE,
     operational(
         "isolation",
-        V0_5,
         "Lowest isolation level that the app needs. SQLite is always serializable, so this matters once an overlay chooses `postgres`.",
         OptionValue::Text,
     ),
@@ -390,7 +350,6 @@ const SQLITE: &[BackendOption] = &[
 const POSTGRES: &[BackendOption] = &[
     option(
         "url",
-        V0_1,
         "Address of the database: `postgres://USER:PASSWORD@HOST:PORT/DATABASE`, with `?sslmode=require` for TLS.",
         OptionValue::Text,
     ),
@@ -398,7 +357,6 @@ const POSTGRES: &[BackendOption] = &[
     CA_FILE,
     operational(
         "isolation",
-        V0_1,
         "Isolation level of transactions: `serializable`, `repeatable-read` or `read-committed`. Default: `serializable`.",
         OptionValue::Text,
     ),
@@ -406,28 +364,20 @@ const POSTGRES: &[BackendOption] = &[
 
 const BUCKET: BackendOption = option(
     "bucket",
-    V0_1,
     "Name of the bucket, or of the container on Azure. It must exist.",
     OptionValue::Text,
 );
 
 const ENDPOINT: BackendOption = option(
     "endpoint",
-    V0_1,
     "Address of the server, as `https://HOST:PORT`. Default: the cloud provider's public endpoint.",
     OptionValue::Text,
 );
 
-const PREFIX: BackendOption = option(
-    "prefix",
-    V0_1,
-    "Prefix of all keys. Default: none.",
-    OptionValue::Text,
-);
+const PREFIX: BackendOption = option("prefix", "Prefix of all keys. Default: none.", OptionValue::Text);
 
 const LAYOUT: BackendOption = option(
     "layout",
-    V0_2,
     "Layout of the objects. Use `plain` if other programs read or write them: the containers of `shared` links are \
      then the folders below `prefix`, and object names are used as keys. Default: `weft`.",
     OptionValue::Text,
@@ -438,31 +388,26 @@ const S3: &[BackendOption] = &[
     ENDPOINT,
     option(
         "region",
-        V0_1,
         "Region of the bucket. Default: `us-east-1`.",
         OptionValue::Text,
     ),
     option(
         "accessKeyId",
-        V0_1,
         "ID of the access key. Default: the identity of the container or the machine.",
         OptionValue::Text,
     ),
     option(
         "secretAccessKey",
-        V0_1,
         "Secret access key. Required with `accessKeyId`.",
         OptionValue::Text,
     ),
     operational(
         "sessionToken",
-        V0_2,
         "Session token of a temporary access key.",
         OptionValue::Text,
     ),
     operational(
         "addressing",
-        V0_2,
         "Addressing style of requests: `path` or `virtual-host`. Default: `path`.",
         OptionValue::Text,
     ),
@@ -477,7 +422,6 @@ const GCS: &[BackendOption] = &[
     ENDPOINT,
     option(
         "keyFile",
-        V0_1,
         "Path of a file on each host with the key of a service account. Default: the machine's role is used.",
         OptionValue::Text,
     ),
@@ -490,10 +434,9 @@ const GCS: &[BackendOption] = &[
 const AZURE: &[BackendOption] = &[
     BUCKET,
     ENDPOINT,
-    option("account", V0_1, "Name of the storage account.", OptionValue::Text),
+    option("account", "Name of the storage account.", OptionValue::Text),
     option(
         "accessKey",
-        V0_1,
         "Access key of the storage account. Default: the identity of the container or the machine.",
         OptionValue::Text,
     ),

@@ -70,7 +70,7 @@ fn is_separator(letter: char) -> bool {
 
 /// Whether `text` is one reference to a secret, which reveals nothing.
 fn is_reference(text: &str) -> bool {
-    let name = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+    let name = text.strip_circumfix("${", '}');
     name.is_some_and(|name| !name.contains(['{', '}']))
 }
 

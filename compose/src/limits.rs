@@ -153,7 +153,7 @@ pub(crate) const REUSE_IDLE: RangeInclusive<Duration> = Duration::from_millis(1)
 /// Longer than the pauses between requests of a page, and short enough to release memory soon.
 const REUSE_IDLE_DEFAULT: Duration = Duration::from_secs(10);
 
-// Default values for reuse are omitted, so that the record is identical to what older builds write.
+// Default values for reuse are omitted, so that a new record is identical to a stored record with the same limits.
 fn is_fresh(reuse: &u32) -> bool {
     *reuse == 1
 }

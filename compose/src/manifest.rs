@@ -179,16 +179,11 @@ pub struct HostSelector {
 /// Decodes the contents of a file in UTF-8, or in UTF-16 of either byte order. Returns `None` for other encodings.
 pub fn decode_text(bytes: Vec<u8>) -> Option<String> {
     // A manifest begins with ASCII, so without a byte order mark the position of the first zero byte shows the order.
-    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes).ok(),
-    };
-    if !bytes.len().is_multiple_of(2) {
-        return None;
+    match bytes[..] {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => String::from_utf16le(&bytes).ok(),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => String::from_utf16be(&bytes).ok(),
+        _ => String::from_utf8(bytes).ok(),
     }
-    let units = bytes.as_chunks().0.iter().copied().map(unit);
-    char::decode_utf16(units).collect::<Result<_, _>>().ok()
 }
 
 impl Manifest {

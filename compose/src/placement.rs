@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::known_version;
 use crate::name::{ActorName, HostName, ProviderName};
-use crate::release::Release::{V0_2, V0_4};
 use crate::yaml::reader::{HOST_LABEL_LEN_MAX, Reader};
 use crate::yaml::shape::{Object, Shape, optional};
 use crate::yaml::tree::Entry;
@@ -91,13 +90,11 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         optional(
             "hosts",
-            V0_2,
             "Number of hosts that run the actor. Default: all hosts that match `hostLabels`.",
             Shape::Count(HOSTS),
         ),
         optional(
             "spread",
-            V0_2,
             "Host label, such as `zone`. The actor's hosts are spread evenly over the values of this label.",
             Shape::Text {
                 len_max: HOST_LABEL_LEN_MAX,
@@ -105,19 +102,16 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "hostLabels",
-            V0_2,
             "Labels that a host must have to run the actor.",
             Shape::Config,
         ),
         optional(
             "prefer",
-            V0_2,
             "Labels of the hosts that are chosen first.",
             Shape::Config,
         ),
         optional(
             "near",
-            V0_4,
             "Provider in whose region the actor runs. If that region has no matching host, it runs elsewhere.",
             Shape::Name,
         ),

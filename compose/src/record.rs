@@ -197,7 +197,7 @@ pub struct ProviderRecord {
     /// The process of a provider with the backend `outside`, if hosts start it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<CommandRecord>,
-    /// The host that stores the data, if the backend is on a single host. Records from earlier builds lack this field,
+    /// The host that stores the data, if the backend is on a single host. The records of Weft 0.1 lack this field,
     /// and their data is on the first controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
@@ -266,7 +266,7 @@ impl CommandRecord {
     #[must_use]
     pub fn without_secrets(mut self) -> Self {
         let is_reference = |text: &str| {
-            let source = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+            let source = text.strip_circumfix("${", '}');
             source.is_some_and(|source| source.parse::<crate::secret::SecretSource>().is_ok())
         };
         let values = self.env.values_mut().filter(|value| !is_reference(value));
@@ -349,7 +349,7 @@ pub struct LinkRecord {
     /// The target in the manifest; if `target` differs, that is drift. `None` for a link that was created at run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<LinkTarget>,
-    /// Its timeout, retries and other options. Older hosts ignore them, so a deploy refuses options beside such hosts.
+    /// Its timeout, retries and other options.
     #[serde(default, skip_serializing_if = "LinkOptions::is_empty")]
     pub options: LinkOptions,
     /// The user who created the link or changed it last.

@@ -1,149 +1,56 @@
-//! The releases of Weft, and the first release that supports each feature.
+//! The releases of Weft that may share a lattice, and what a change requires of them.
 //!
 //! An older host ignores what it does not know, so a change is rejected while a host is older than the change requires. Each
-//! manifest key, backend option and guest interface has its `since` in its own table. [`Feature`] lists everything else.
+//! manifest key, backend option and guest interface has a `since` in its own table, which is [`Release::OLDEST`] unless the
+//! row sets it. Any other new feature checks a [`Requirement`] of its own.
 
 use std::borrow::Cow;
 
 /// A release of Weft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
-    /// Weft 0.1.
-    V0_1,
-    /// Weft 0.2.
-    V0_2,
-    /// Weft 0.3.
-    V0_3,
-    /// Weft 0.4.
-    V0_4,
-    /// Weft 0.5.
-    V0_5,
     /// Weft 0.6.
     V0_6,
+    /// Weft 0.7.
+    V0_7,
 }
 
 impl Release {
     /// The release that this build is, or will become.
-    pub const CURRENT: Self = Self::V0_6;
-
-    /// The release of a version such as `0.3.1`, unless this build does not know it.
-    #[must_use]
-    pub fn of_version(version: &str) -> Option<Self> {
-        match version.strip_prefix("0.")?.split('.').next()? {
-            "1" => Some(Self::V0_1),
-            "2" => Some(Self::V0_2),
-            "3" => Some(Self::V0_3),
-            "4" => Some(Self::V0_4),
-            "5" => Some(Self::V0_5),
-            "6" => Some(Self::V0_6),
-            _ => None,
-        }
-    }
+    pub const CURRENT: Self = Self::V0_7;
+    /// The oldest release whose hosts may share a lattice with this build.
+    pub const OLDEST: Self = Self::V0_6;
 
     /// The feature level that its hosts report. Each further release takes the next number.
     #[must_use]
     pub const fn level(self) -> u32 {
         match self {
-            Self::V0_1 => 0,
-            Self::V0_2 => 5,
-            Self::V0_3 => 13,
-            Self::V0_4 => 14,
-            Self::V0_5 => 15,
             Self::V0_6 => 16,
+            Self::V0_7 => 17,
         }
     }
-}
 
-/// A feature that is not a key of the manifest, an option of a backend or a guest interface.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Feature {
-    Controllers,
-    Homes,
-    Rollouts,
-    Placements,
-    Diagnostics,
-    Tokens,
-    Wasi03,
-    RouteParameters,
-    WideAllowPatterns,
-    Backups,
-    DialectMigrations,
-    Policies,
-    ExpiringTokens,
-    InjectedFaults,
-    HttpLinksToActors,
-    CustomProviders,
-    Exceptions,
-    Recordings,
-    StorePromises,
-    StoppingHosts,
-    Conversions,
-    Standbys,
-    LatticeStores,
-    SeveralIssuers,
-    RedirectParameters,
-    SiteRules,
-    NamedRevisions,
-    ChangeLogs,
-    AutomaticHttps,
-    Verbosity,
-    DetailsPatches,
-    /// The backend `actor`.
-    ActorBackends,
-    LatticeBackups,
-    Recovery,
-}
-
-impl Feature {
-    fn row(self) -> (Release, &'static str) {
+    /// The major and the minor number of its version.
+    const fn numbers(self) -> (u32, u32) {
         match self {
-            Self::Controllers => (Release::V0_2, "several controllers"),
-            Self::Homes => (
-                Release::V0_2,
-                "embedded stores on other hosts than the controller",
-            ),
-            Self::Rollouts => (Release::V0_2, "rollouts"),
-            Self::Placements => (Release::V0_2, "`placement`, and therefore runs every actor"),
-            Self::Diagnostics => (Release::V0_2, "diagnostics"),
-            Self::Tokens => (Release::V0_2, "tokens with roles"),
-            Self::Wasi03 => (Release::V0_2, "WASI 0.3"),
-            Self::RouteParameters => (Release::V0_2, "routes with parameters"),
-            Self::WideAllowPatterns => (Release::V0_2, "port ranges or non-HTTP schemes in `allow`"),
-            Self::Backups => (Release::V0_3, "backups"),
-            Self::DialectMigrations => (Release::V0_3, "schema migrations for another dialect"),
-            Self::Policies => (Release::V0_3, "policies"),
-            Self::ExpiringTokens => (Release::V0_3, "tokens that expire"),
-            Self::InjectedFaults => (Release::V0_3, "injected faults"),
-            Self::HttpLinksToActors => (Release::V0_3, "links that send HTTP requests to an actor"),
-            Self::CustomProviders => (Release::V0_3, "custom providers or external messaging providers"),
-            Self::Exceptions => (Release::V0_3, "WebAssembly exceptions"),
-            Self::Recordings => (Release::V0_3, "recordings"),
-            Self::Conversions => (Release::V0_4, "calls between different versions of an interface"),
-            Self::Standbys => (Release::V0_4, "standbys"),
-            Self::LatticeStores => (Release::V0_4, "providers on NATS without a `url`"),
-            Self::SeveralIssuers => (Release::V0_4, "several issuers in `jwt`"),
-            Self::RedirectParameters => (Release::V0_4, "parameters in a `redirect`"),
-            Self::SiteRules => (Release::V0_4, "`_headers` and `_redirects`"),
-            Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
-            Self::NamedRevisions => (Release::V0_5, "calls that name their revision outside a rollout"),
-            Self::ChangeLogs => (Release::V0_5, "logs of changed rows"),
-            Self::AutomaticHttps => (Release::V0_5, "automatic HTTPS"),
-            Self::Verbosity => (Release::V0_5, "`weft verbose`"),
-            Self::ActorBackends => (Release::V0_6, "the backend `actor`"),
-            Self::LatticeBackups => (Release::V0_6, "`weft lattice backup`"),
-            Self::Recovery => (Release::V0_6, "`weft lattice recover`"),
-            Self::DetailsPatches => (Release::V0_6, "patches in the digests of the membership"),
-            Self::StorePromises => (
-                Release::V0_4,
-                "markers of deleted keys, streams for single apps, or cursors that stand for a key",
-            ),
+            Self::V0_6 => (0, 6),
+            Self::V0_7 => (0, 7),
         }
     }
 
-    /// Whether a host with the feature level `level` supports it.
+    /// Whether this release is newer than a version such as `0.5.1`. Returns `None` if `version` is no version, as for a host
+    /// whose details have not arrived yet.
     #[must_use]
-    pub fn is_known_at(self, level: u32) -> bool {
-        level >= self.row().0.level()
+    pub fn is_newer_than(self, version: &str) -> Option<bool> {
+        let mut numbers = version.split('.').map(|number| number.parse().ok());
+        Some(self.numbers() > (numbers.next()??, numbers.next()??))
+    }
+}
+
+impl std::fmt::Display for Release {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (major, minor) = self.numbers();
+        write!(f, "{major}.{minor}")
     }
 }
 
@@ -156,12 +63,62 @@ pub struct Requirement {
     pub what: Cow<'static, str>,
 }
 
-impl From<Feature> for Requirement {
-    fn from(feature: Feature) -> Self {
-        let (since, what) = feature.row();
-        Self {
-            since,
-            what: what.into(),
+/// A host runs a release before [`Release::OLDEST`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "host `{host}` runs Weft {version}, and Weft {} works only beside {oldest} or later",
+    Release::CURRENT,
+    oldest = Release::OLDEST
+)]
+pub struct UnsupportedHost {
+    host: String,
+    version: String,
+}
+
+impl UnsupportedHost {
+    /// Returns the error for a host that reports `version`, if that version is too old.
+    #[must_use]
+    pub fn of(host: &str, version: &str) -> Option<Self> {
+        Release::OLDEST.is_newer_than(version)?.then(|| Self {
+            host: host.to_owned(),
+            version: version.to_owned(),
+        })
+    }
+
+    /// The message for an upgrade that has not begun.
+    #[must_use]
+    pub fn before_upgrade(&self) -> String {
+        format!(
+            "{self}: upgrade all hosts to {} first, or stop all hosts and upgrade them together",
+            Release::OLDEST
+        )
+    }
+
+    /// The message for a host that has come into an upgraded lattice.
+    #[must_use]
+    pub fn after_upgrade(&self) -> String {
+        format!(
+            "{self}: that host gets no calls, but still serves requests and can be out of date, so stop it and upgrade it"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_version_before_the_oldest_release_is_unsupported() {
+        for version in ["0.1.0", "0.3.0+0108790a", "0.5.0-dev", "0.5.12"] {
+            assert!(UnsupportedHost::of("b", version).is_some(), "{version}");
         }
+        for version in ["0.6.0-dev", "0.6.1", "0.7.0", "0.10.0", "1.0.0", "", "0", "dev"] {
+            assert_eq!(UnsupportedHost::of("b", version), None, "{version}");
+        }
+    }
+
+    #[test]
+    fn current_release_is_the_version_of_this_build() {
+        assert!(env!("CARGO_PKG_VERSION").starts_with(&format!("{}.", Release::CURRENT)));
     }
 }

@@ -14,7 +14,6 @@ use crate::encoding::known_version;
 use crate::fault::FaultKind;
 use crate::limits::as_ms;
 use crate::name::ProviderName;
-use crate::release::Release::{V0_2, V0_3};
 use crate::text::excerpt;
 use crate::units::duration_text;
 use crate::yaml::reader::Reader;
@@ -167,40 +166,34 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         optional(
             "steps",
-            V0_2,
             "Shares of the calls that a new revision gets, one after the other, before it gets all. Default: none.",
             Shape::List(&PERCENT),
         ),
         optional(
             "each",
-            V0_2,
             "Duration of each step. Default: 30s.",
             Shape::Duration(EACH),
         ),
         optional(
             "maxErrors",
-            V0_2,
             "Share of the new revision's calls that may fail. If more calls fail, the rollout is rolled back. \
              Default: 1%.",
             PERCENT,
         ),
         optional(
             "maxP99",
-            V0_2,
             "Time within which the new revision must answer 99% of its calls. If it is slower, the rollout is rolled \
              back. Default: no limit.",
             Shape::Duration(P99),
         ),
         optional(
             "affinity",
-            V0_2,
             "Mechanism that keeps an HTTP client on one revision: `cookie`, `address` or `header:NAME`. Default: \
              `cookie`.",
             Shape::Text { len_max: 80 },
         ),
         optional(
             "rehearse",
-            V0_3,
             "Number of recordings that each host replays on a new revision before it gets calls. Default: none.",
             Shape::Count(REHEARSE),
         ),

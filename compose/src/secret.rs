@@ -301,7 +301,7 @@ mod tests {
         #[test]
         fn no_secret_value_can_break_out_of_the_password_of_a_url(value in "\\PC{1,20}") {
             let text = expanded("redis://u:${secret:p}@h", &value);
-            let password = text.strip_prefix("redis://u:").and_then(|rest| rest.strip_suffix("@h")).unwrap();
+            let password = text.strip_circumfix("redis://u:", "@h").unwrap();
             prop_assert!(password.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~%".contains(&b)), "{}", password);
         }
 

@@ -2,7 +2,7 @@
 //!
 //! A name and a path do not say whether a file is the right one. Each file therefore carries an id, which stays the same
 //! for the life of the store, and an epoch, which rises whenever a file is opened or replaced. The record has a key of its
-//! own, because older hosts drop unknown fields when they rewrite a provider's record.
+//! own, and stores from before Weft 0.4 have none.
 
 use std::fmt;
 

@@ -50,7 +50,7 @@ pub fn parse_size(text: &str) -> Result<u64, SizeError> {
         return Err(SizeError::Milli(number.to_owned()));
     }
     let unit = unit.to_ascii_lowercase();
-    let unit = unit.strip_suffix('b').unwrap_or(&unit);
+    let unit = unit.trim_suffix('b');
     let (prefix, base) = match unit.strip_suffix('i') {
         Some(prefix) => (prefix, 1_024_u64),
         None => (unit, 1_000),

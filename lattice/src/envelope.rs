@@ -99,7 +99,7 @@ pub struct Request {
     pub echo_ms: Option<u64>,
     /// The bidirectional stream that belongs to the call.
     pub stream: Option<StreamId>,
-    /// The longest message that the caller's server accepts, in bytes. Versions up to 0.3 do not send it.
+    /// The longest message that the caller's server accepts, in bytes.
     pub reply_len_max: Option<u64>,
     /// Calls between the root call and this one.
     pub hops: u8,

@@ -57,10 +57,6 @@ const REGIONS_MAX: usize = 256;
 /// How long a starting host waits for the digest that tells it which hosts there are.
 pub const JOIN_WAIT: Duration = Duration::from_secs(3);
 
-/// After a full digest, a leader sends no patches for this long. The host that requested it may be too old to read them. If that
-/// host is alone in its region, the others learn its version only after [`JOIN_WAIT`] and its first digest.
-const PATCH_PAUSE: Duration = JOIN_WAIT.saturating_add(Duration::from_secs(3));
-
 /// The membership as one host sees it.
 pub struct View {
     me: Record,
@@ -79,8 +75,6 @@ pub struct View {
     term: Option<Term>,
     /// The number of this host's last digest.
     digests_sent: u64,
-    /// Whether all hosts are known to read patches.
-    sends_patches: bool,
     /// When the last digest arrived that keeps this host from taking over. Initially derived from the start time.
     last_leader_digest: Duration,
 }
@@ -158,7 +152,6 @@ impl View {
             subscription: HeartbeatSubscription::Own,
             term: None,
             digests_sent: 0,
-            sends_patches: false,
             last_leader_digest: now + JOIN_WAIT.saturating_sub(TAKE_OVER_AFTER),
         }
     }
@@ -169,11 +162,6 @@ impl View {
             self.me.details = details;
             self.me.edition += 1;
         }
-    }
-
-    /// Sets whether this host's digests may contain patches, which hosts up to 0.5 cannot read.
-    pub fn set_sends_patches(&mut self, sends_patches: bool) {
-        self.sends_patches = sends_patches;
     }
 
     /// This host is leaving, or with [`Standing::Gone`] has left.
@@ -372,7 +360,6 @@ impl View {
         if digest.all {
             term.full_digest_at = now;
         }
-        let sends_patches = self.sends_patches && now.saturating_sub(term.full_digest_at) >= PATCH_PAUSE;
 
         let known = self
             .regions
@@ -389,7 +376,7 @@ impl View {
                     .extend((record.standing != Standing::Gone).then(|| record.clone()));
             } else if published != Some(record) {
                 // Receivers forget a host that is gone, so they could not patch its entry.
-                let base = published.filter(|base| sends_patches && base.standing != Standing::Gone);
+                let base = published.filter(|base| base.standing != Standing::Gone);
                 match base.and_then(|base| record.patch_from(base)) {
                     Some(patch) => digest.patches.push(patch),
                     None => digest.hosts.push(record.clone()),

@@ -41,7 +41,7 @@ pub const HOPS_MAX: u8 = 32;
 pub(crate) const DRAIN_LINGER: Duration = Duration::from_secs(3);
 
 /// The prefix of the caller's name in a client's call. The host that accepts the call adds the prefix and keeps it when
-/// it forwards the call, so the next host knows the origin. All released versions add it.
+/// it forwards the call, so the next host knows the origin.
 pub const CLIENT_CALLER: &str = "front:";
 
 /// Runs the calls of other hosts.

@@ -199,7 +199,7 @@ impl Counts {
         )
     }
 
-    /// Adds the result of [`Self::split_buckets`]. Older hosts send no `long` buckets, so their long calls count as the shortest of those.
+    /// Adds the result of [`Self::split_buckets`]. Without `long` buckets, long calls count as the shortest of those.
     pub fn add_split_buckets(&mut self, short: &[u64], long: &[u64]) {
         match short.get(..SHORT_BUCKETS - 1) {
             Some(below) if !long.is_empty() => self.add_buckets(&[below, long].concat()),
@@ -443,7 +443,7 @@ mod tests {
         assert_eq!(
             (short.len(), short[17]),
             (18, 1),
-            "older hosts add these by position"
+            "other hosts add these by position"
         );
         let mut merged = Counts::default();
         merged.add_split_buckets(&short, &long);

@@ -440,7 +440,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
 fn wasi_version(http_wit: &str) -> anyhow::Result<String> {
     let version = http_wit
         .lines()
-        .find_map(|line| line.strip_prefix("package wasi:http@")?.strip_suffix(';'));
+        .find_map(|line| line.strip_circumfix("package wasi:http@", ';'));
     Ok(version
         .context("http.wit has no line `package wasi:http@VERSION;`")?
         .to_owned())

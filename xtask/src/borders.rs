@@ -96,7 +96,7 @@ fn locked(text: &str) -> Graph {
     let mut graph = Graph::new();
     for package in text.split("[[package]]").skip(1) {
         let mut lines = package.lines();
-        let name = lines.find_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
+        let name = lines.find_map(|line| line.strip_circumfix("name = \"", '"'));
         // `"NAME",`, or `"NAME VERSION",` if there are several versions.
         let dependencies = lines.filter_map(|line| line.strip_prefix(" \"")?.split([' ', '"']).next());
         let known = graph.entry(name.unwrap().to_owned()).or_default();

@@ -12,6 +12,7 @@ pub mod check;
 pub mod dashboards;
 pub mod docs;
 mod lint;
+pub mod outdated;
 pub mod package;
 pub mod project;
 pub mod setup;

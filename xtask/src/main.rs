@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use clap::{Parser, Subcommand};
 use xtask::project::Project;
 use xtask::suite::Suite;
-use xtask::{actors, check, dashboards, docs, package, setup, test, up};
+use xtask::{actors, check, dashboards, docs, outdated, package, setup, test, up};
 
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask", about = "Development commands for Weft")]
@@ -51,6 +51,9 @@ enum Command {
         /// Check instead that weft compiles for macOS
         #[arg(long)]
         macos: bool,
+        /// Check instead that no direct dependency is behind its latest release without a reason
+        #[arg(long, conflicts_with = "macos")]
+        outdated: bool,
     },
     /// Run the default suite of tests, or others
     ///
@@ -96,8 +99,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Setup { tools } => setup::run(&project, &tools)?,
         Command::Actors { names } => actors::run(&project, &names)?,
         Command::Up { release, args } => return up::run(&project, release, &args),
-        Command::Check { macos: false } => return check::run(&project),
-        Command::Check { macos: true } => return check::macos(&project),
+        Command::Check { macos: true, .. } => return check::macos(&project),
+        Command::Check { outdated: true, .. } => return outdated::run(&project),
+        Command::Check { .. } => return check::run(&project),
         Command::Test(args) => return test::run(&project, &args),
         Command::Faults(args) => return Err(start_lab(&project, "faults", &args)),
         Command::Bench(args) => return Err(start_lab(&project, "bench", &args)),

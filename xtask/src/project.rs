@@ -205,9 +205,11 @@ mod tests {
 
         for name in ["wasmparser", "wit_parser", "wit_component"] {
             let builds = units.iter().filter(|unit| unit["target"]["name"] == name);
-            assert_eq!(
-                builds.count(),
-                1,
+            // The generators of bindings have another version.
+            let mut versions = Vec::from_iter(builds.map(|unit| unit["pkg_id"].as_str().unwrap()));
+            versions.sort_unstable();
+            assert!(
+                !versions.is_empty() && versions.is_sorted_by(|a, b| a < b),
                 "{name}: add the features that differ to xtask/features"
             );
         }

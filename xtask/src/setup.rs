@@ -90,7 +90,7 @@ pub enum Tool {
     Nextest,
     /// s3s-fs, a server of S3's protocol, compiled by cargo
     S3,
-    /// The `weft` of the last releases, compiled by cargo from their commits
+    /// The `weft` of the last release, compiled by cargo from its commit
     Releases,
 }
 

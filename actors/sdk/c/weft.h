@@ -152,7 +152,7 @@ typedef struct {
 } weft_server_error;
 
 // Call it right after a function for SQL has failed. It returns false unless Postgres has described that failure.
-// An actor that uses it needs hosts of Weft 0.5.
+//
 bool weft_sql_server_error(weft_server_error *error);
 void weft_server_error_free(weft_server_error *error);
 

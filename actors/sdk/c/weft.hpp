@@ -230,7 +230,7 @@ struct ServerError {
     std::string code, message, detail, hint, schema, table, column, constraint;
 };
 
-// Call it right after an operation has thrown, and before its transaction ends. An actor that uses it needs hosts of Weft 0.5.
+// Call it right after an operation has thrown, and before its transaction ends.
 inline std::optional<ServerError> server_error() {
     weft_server_error got;
     if (!weft_sql_server_error(&got)) return std::nullopt;

@@ -331,7 +331,7 @@ pub const sql = struct {
         }
     };
 
-    /// Call it right after an operation has failed. An actor that uses it needs hosts of Weft 0.5.
+    /// Call it right after an operation has failed.
     pub fn serverError() ?ServerError {
         var fields: ServerError = undefined;
         return if (c.weft_sql_server_error(&fields)) fields else null;

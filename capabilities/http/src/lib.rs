@@ -470,7 +470,7 @@ fn target<B>(request: &Request<B>) -> Result<Key, HttpError> {
 /// Whether `host` is a plain name or IP address. A proxy might parse anything else, such as `[::1%25.example.com]`,
 /// differently from the policy.
 fn is_name_or_address(host: &str) -> bool {
-    match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+    match host.strip_circumfix('[', ']') {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
         None => {
             !host.is_empty()

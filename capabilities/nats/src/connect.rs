@@ -3,10 +3,9 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_nats::{ConnectErrorKind, ConnectOptions, Event};
-use parking_lot::Mutex;
 use weft_capabilities::error_chain;
 use weft_nats_client::{Auth as Login, Client, ConnectError, Settings, Tls, split_url};
 
@@ -24,10 +23,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SERVERS_MAX: usize = 64;
 /// The longest prefix of the API in bytes: with it, the longest key still fits in a line of the protocol.
 const API_PREFIX_LEN_MAX: usize = 80;
-/// How long an answer about older hosts is used.
-const CENSUS_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a starting host waits to learn of older hosts. That is shorter than the limit for the setup of a connection.
-const CENSUS_WAIT: Duration = Duration::from_secs(3);
 
 /// The credentials.
 #[derive(Clone, Default)]
@@ -41,56 +36,6 @@ pub enum Auth {
     Nkey(String),
     /// A credentials file with a user's JWT and seed. It is read for each connection.
     Credentials(PathBuf),
-}
-
-/// Tells whether hosts up to Weft 0.3 use the same server. By default, there are none.
-#[derive(Clone, Default)]
-pub struct OlderHosts(Option<Arc<Census>>);
-
-struct Census {
-    ask: Box<dyn Fn() -> Option<bool> + Send + Sync>,
-    /// The last answer that was not `None`, and its time.
-    known: Mutex<Option<(bool, Instant)>>,
-}
-
-impl OlderHosts {
-    /// `are_present` returns `None` while it does not know. The last answer then stays in force.
-    pub fn new(are_present: impl Fn() -> Option<bool> + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(Census {
-            ask: Box::new(are_present),
-            known: Mutex::default(),
-        })))
-    }
-
-    fn known(&self) -> Option<bool> {
-        let Some(census) = &self.0 else { return Some(false) };
-        let mut known = census.known.lock();
-        if known.is_none_or(|(_, at)| at.elapsed() > CENSUS_INTERVAL) {
-            *known = (census.ask)()
-                .map(|are_present| (are_present, Instant::now()))
-                .or(*known);
-        }
-        known.map(|(are_present, _)| are_present)
-    }
-
-    /// Whether such hosts are certainly present.
-    pub fn are_known(&self) -> bool {
-        self.known() == Some(true)
-    }
-
-    /// Whether such hosts may be present.
-    pub fn are_present(&self) -> bool {
-        self.known().unwrap_or(true)
-    }
-
-    /// Like [`OlderHosts::are_present`], for a permanent decision. Waits briefly if the answer is not known yet.
-    pub(crate) async fn are_found(&self) -> bool {
-        let until = Instant::now() + CENSUS_WAIT;
-        while self.known().is_none() && Instant::now() < until {
-            tokio::time::sleep(CENSUS_INTERVAL).await;
-        }
-        self.are_present()
-    }
 }
 
 /// How to connect to NATS.
@@ -108,8 +53,6 @@ pub struct NatsOptions {
     pub api_prefix: Option<String>,
     /// The timeout of an operation, including the time that it waits.
     pub timeout: Duration,
-    /// While such hosts are present, the backends store their data as those hosts do.
-    pub older_hosts: OlderHosts,
     /// Set for a store on the servers of the lattice. It replaces `auth` and `ca_file`.
     pub lattice: Option<LatticeOptions>,
 }
@@ -139,7 +82,6 @@ impl NatsOptions {
             ca_file: None,
             api_prefix: None,
             timeout: TIMEOUT_DEFAULT,
-            older_hosts: OlderHosts::default(),
             lattice: None,
         }
     }

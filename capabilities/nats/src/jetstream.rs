@@ -363,8 +363,6 @@ pub(crate) struct StreamState {
     pub(crate) messages: u64,
     #[serde(default)]
     pub(crate) last_seq: u64,
-    #[serde(default)]
-    pub(crate) consumer_count: u64,
     /// The subjects, and the number of messages of each.
     #[serde(default)]
     pub(crate) subjects: HashMap<String, u64>,
@@ -647,7 +645,7 @@ pub(crate) async fn stored(
         sequence: message.seq,
         subject: message.subject,
         time: message.time,
-        headers: String::from_utf8_lossy(&decoded(message.hdrs)?).into_owned(),
+        headers: String::from_utf8_lossy_owned(decoded(message.hdrs)?),
         payload: decoded(message.data)?.into(),
     }))
 }

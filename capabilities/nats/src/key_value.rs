@@ -138,20 +138,13 @@ impl NatsKeyValue {
         jetstream::check_name(&bucket.name)?;
         let source = Source::new(options)?;
         let prefix = stream::prefix(&bucket.name);
-        let older_hosts = options.older_hosts.clone();
 
         let set_up = move |connection: Connection| {
             let bucket = bucket.clone();
-            let older_hosts = older_hosts.clone();
-            async move {
-                Stream::find_or_create(&connection, &bucket, older_hosts)
-                    .await
-                    .map(Arc::new)
-            }
-            .boxed()
+            async move { Stream::find_or_create(&connection, &bucket).await.map(Arc::new) }.boxed()
         };
         let link = Arc::new(Link::start(source, Box::new(set_up), Vec::new(), options.timeout));
-        let maintenance = Handle::current().spawn(markers::maintain(link.clone(), prefix.clone()));
+        let maintenance = Handle::current().spawn(markers::maintain(link.clone()));
         let sweeper = Handle::current().spawn(reminders::sweep(link.clone(), prefix.clone()));
 
         Ok(Self {

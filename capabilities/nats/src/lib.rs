@@ -27,7 +27,7 @@ mod subjects;
 mod walk;
 
 pub use crate::blob_store::{NatsBlobStore, ObjectOptions, find_containers};
-pub use crate::connect::{Auth, NatsOptions, OlderHosts};
+pub use crate::connect::{Auth, NatsOptions};
 pub use crate::error::OpenError;
 pub use crate::jetstream::Storage;
 pub use crate::key_value::{BackupFile, BucketOptions, NOTES_NAMESPACE, NatsKeyValue, find_bucket};

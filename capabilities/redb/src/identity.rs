@@ -1,4 +1,4 @@
-//! Reads and writes the id and the epoch of a closed file. They are entries of its metadata, which older versions ignore.
+//! Reads and writes the id and the epoch of a closed file. They are entries of its metadata.
 
 use std::io;
 use std::path::Path;

@@ -25,9 +25,9 @@ const DUE: TableDefinition<'_, (u64, &[u8]), ()> = TableDefinition::new("due");
 pub(crate) const META: TableDefinition<'_, &str, u64> = TableDefinition::new("meta");
 /// The entry of [`META`] with the file's format.
 pub(crate) const FORMAT_KEY: &str = "format";
-/// The format of a file in which no key has a TTL. Every version of Weft can open it.
+/// The format of a file in which no key has had a TTL.
 pub(crate) const FORMAT_PLAIN: u64 = 1;
-/// The format of a file in which a key has a TTL. Older versions refuse it, because they would never expire the key.
+/// The format of a file in which a key has had a TTL.
 pub(crate) const FORMAT_EXPIRING: u64 = 2;
 
 pub(crate) fn now_ms() -> u64 {
@@ -194,18 +194,15 @@ impl<'t> Writing<'t> {
 
     /// Closes the tables, and records the format that the file now has.
     pub(crate) fn finish(self) -> Result<(), redb::Error> {
-        if let Some(tables) = &self.expiring {
-            let format = if tables.due.is_empty()? {
-                FORMAT_PLAIN
-            } else {
-                FORMAT_EXPIRING
-            };
+        if let Some(tables) = &self.expiring
+            && !tables.due.is_empty()?
+        {
             let mut meta = self.transaction.open_table(META)?;
             if meta
                 .get(FORMAT_KEY)?
-                .is_none_or(|stored| stored.value() != format)
+                .is_none_or(|stored| stored.value() != FORMAT_EXPIRING)
             {
-                meta.insert(FORMAT_KEY, format)?;
+                meta.insert(FORMAT_KEY, FORMAT_EXPIRING)?;
             }
         }
         Ok(())

@@ -157,7 +157,7 @@ fn setting_of(answer: Value) -> Result<String, KeyValueError> {
         _ => None,
     };
     match value {
-        Some(Value::BulkString(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
+        Some(Value::BulkString(text)) => Ok(String::from_utf8_lossy_owned(text)),
         Some(Value::SimpleString(text)) => Ok(text),
         _ => Err(unexpected("CONFIG GET")),
     }

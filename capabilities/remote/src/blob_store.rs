@@ -372,7 +372,7 @@ impl BlobWriter for RemoteWriter {
             while self.pending.len() > len {
                 self.send(len).await?;
             }
-            // Hosts up to 0.3 and some external providers renew a session only when they receive a chunk.
+            // Some external providers renew a session only when they receive a chunk.
             if self.session.is_some() && self.sent_at.elapsed() > KEEP_INTERVAL {
                 self.send(self.pending.len()).await?;
             }

@@ -127,22 +127,7 @@ async fn call_statement<T: Read>(
     let Some(last_row) = LastRow::current().filter(needs_last_row) else {
         return call(remote, run, name, deadline, args).await;
     };
-    match call_with_last_row(remote, run, name, deadline, (&last_row, args)).await {
-        Ok(done) => Ok(done),
-        // A host of version 0.3 or earlier lacks the function.
-        Err(NoAnswer::Failed(failure))
-            if failure.kind == FailureKind::NotFound && !failure.may_have_started =>
-        {
-            if matches!(name, "query" | "execute") && calls(statement, "last_insert_rowid") {
-                let what = "`last_insert_rowid()` outside of a transaction, while the database's host runs an older version,";
-                return Ok(Err(SqlError::Denied {
-                    what: what.to_owned(),
-                }));
-            }
-            call(remote, run, name, deadline, args).await
-        }
-        Err(why) => Err(why),
-    }
+    call_with_last_row(remote, run, name, deadline, (&last_row, args)).await
 }
 
 async fn call_with_last_row<T: Read, E: Read + From<SqlError>>(
@@ -246,13 +231,9 @@ impl Sql for RemoteSql {
             if !run.is_external() {
                 let last_row = LastRow::current().unwrap_or_default();
                 let args = (&statements, within.ms);
-                match call_with_last_row(&self.remote, &run, BATCH, within.deadline, (&last_row, &args)).await
-                {
-                    // A host of version 0.3 or earlier lacks the function.
-                    Err(NoAnswer::Failed(failure))
-                        if failure.kind == FailureKind::NotFound && !failure.may_have_started => {}
-                    answer => return answer.map_err(not_answered)?,
-                }
+                let answer =
+                    call_with_last_row(&self.remote, &run, BATCH, within.deadline, (&last_row, &args));
+                return answer.await.map_err(not_answered)?;
             }
             batch::run_one_by_one(self, statements, deadline).await
         }
@@ -298,12 +279,8 @@ impl Sql for RemoteSql {
             let within = Within::until(Some(Instant::now() + COUNT_TIME_MAX))?;
 
             let args = (id.0, table, key);
-            let counted: Option<_> =
-                match call(&self.remote, &run, COUNT_UNLOGGED, within.deadline, &args).await {
-                    // A host of version 0.5 lacks the function.
-                    Err(NoAnswer::Failed(failure)) if failure.kind == FailureKind::NotFound => None,
-                    answer => answer.map_err(not_answered)??,
-                };
+            let answer = call(&self.remote, &run, COUNT_UNLOGGED, within.deadline, &args).await;
+            let counted: Option<_> = answer.map_err(not_answered)??;
             Ok(counted.map(|(rows, logged)| Unlogged { rows, logged }))
         }
         .boxed()

@@ -13,7 +13,6 @@ use crate::capability::Capability;
 use crate::fault::FaultKind;
 use crate::name::ProviderName;
 use crate::platform::{Need, need};
-use crate::release::Release::{V0_3, V0_4};
 use crate::text::excerpt;
 use crate::units::duration_text;
 use crate::yaml::reader::Reader;
@@ -63,19 +62,16 @@ pub struct LinkOptions {
 
 pub(crate) const TIMEOUT: Key = optional(
     "timeout",
-    V0_3,
     "Time limit of each attempt. For HTTP, the limit ends when the response headers arrive. Default: the timeout of the called actor.",
     Shape::Duration(TIMEOUTS),
 );
 pub(crate) const RETRIES: Key = optional(
     "retries",
-    V0_3,
     "How often a failed call is tried again, if that is safe: at most 10, by default 0. With `queue`, how often a failed job is tried again: at most 100, by default 10.",
     Shape::Count(JOB_RETRIES),
 );
 pub(crate) const ON_FAILURE: Key = optional(
     "onFailure",
-    V0_3,
     "What happens if the called actor or custom provider fails: `trap` ends the caller, and `error` returns the failure as the `err` of the function's result. An awaited call always gets an error of its own type. Default: `trap`.",
     Shape::Pattern {
         pattern: "^(trap|error)$",
@@ -85,19 +81,16 @@ pub(crate) const ON_FAILURE: Key = optional(
 );
 pub(crate) const CIRCUIT_BREAKER: Key = optional(
     "circuitBreaker",
-    V0_4,
     "Whether calls fail at once while their target keeps failing. Default: true if the link has another option.",
     Shape::Bool,
 );
 pub(crate) const QUEUE: Key = optional(
     "queue",
-    V0_3,
     "SQL provider of this app in which calls of functions without a result are stored as jobs. Such a call returns at once, and runs later.",
     Shape::Label,
 );
 pub(crate) const CONCURRENT: Key = optional(
     "concurrency",
-    V0_3,
     "With `queue`: how many jobs each host runs at once. Default: 16.",
     Shape::Count(CONCURRENCY),
 );

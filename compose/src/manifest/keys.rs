@@ -3,7 +3,6 @@
 //! Each `about` is what an editor shows to authors of manifests: a noun phrase or an imperative, with default and unit.
 
 use crate::link::options::{CIRCUIT_BREAKER, CONCURRENT, ON_FAILURE, QUEUE, RETRIES, TIMEOUT};
-use crate::release::Release::{V0_1, V0_2, V0_3, V0_4, V0_6};
 use crate::trigger::{route, schedule, subscription, watch};
 use crate::yaml::shape::{Key, Object, Shape, optional, required};
 use crate::{call, limits as range, placement, rollout};
@@ -27,27 +26,19 @@ pub(crate) const CONFIG_VALUE_LEN_MAX: usize = 64 << 10;
 pub(crate) static MANIFEST: Object = Object {
     place: "the manifest",
     keys: &[
-        required(
-            "apiVersion",
-            V0_1,
-            "Version of the manifest format.",
-            Shape::ApiVersion,
-        ),
+        required("apiVersion", "Version of the manifest format.", Shape::ApiVersion),
         optional(
             "namespace",
-            V0_1,
             "Namespace of the app, which scopes its name, quotas and permissions. Default: `default`.",
             Shape::Label,
         ),
         required(
             "name",
-            V0_1,
             "Name of the app, unique within its namespace.",
             Shape::Label,
         ),
         optional(
             "version",
-            V0_1,
             "Version of the app, as free text.",
             Shape::Text {
                 len_max: VERSION_LEN_MAX,
@@ -55,7 +46,6 @@ pub(crate) static MANIFEST: Object = Object {
         ),
         optional(
             "description",
-            V0_1,
             "Short description of the app.",
             Shape::Text {
                 len_max: DESCRIPTION_LEN_MAX,
@@ -63,61 +53,47 @@ pub(crate) static MANIFEST: Object = Object {
         ),
         optional(
             "reserve",
-            V0_1,
             "Number of slots in each host's instance pool that are reserved for requests to the app. Default: a fair share.",
             Shape::Count(range::RESERVE),
         ),
         optional(
             "protectCallers",
-            V0_4,
             "Refuse a later deploy, rollback or deletion that would break a caller in another app, or strand stored jobs. Default: `false`, which only warns.",
             Shape::Bool,
         ),
         optional(
             "record",
-            V0_3,
             "Calls that are recorded for `weft replay`: `failures`, or the failures and a share of all calls, such as `1%`. Default: `off`.",
             Shape::Text { len_max: 16 },
         ),
-        optional(
-            "actors",
-            V0_1,
-            "Actors of the app, by name.",
-            Shape::Named(&ACTOR),
-        ),
+        optional("actors", "Actors of the app, by name.", Shape::Named(&ACTOR)),
         optional(
             "providers",
-            V0_1,
             "Providers of the app, by name: configured backends that actors can be linked to.",
             Shape::Named(&PROVIDER),
         ),
         optional(
             "routes",
-            V0_1,
             "Routes, which send HTTP requests to actors.",
             Shape::List(&Shape::Object(&route::KEYS)),
         ),
         optional(
             "subscriptions",
-            V0_1,
             "Subscriptions, which deliver messages to actors.",
             Shape::List(&Shape::Object(&subscription::KEYS)),
         ),
         optional(
             "watches",
-            V0_1,
             "Watches, which call actors when keys of a key-value store change.",
             Shape::List(&Shape::Object(&watch::KEYS)),
         ),
         optional(
             "schedules",
-            V0_2,
             "Schedules, which call actors at set times.",
             Shape::List(&Shape::Object(&schedule::KEYS)),
         ),
         optional(
             "rollout",
-            V0_2,
             "Strategy for shifting calls to a new revision. Default: all calls at once, after its probes succeed.",
             Shape::Object(&rollout::KEYS),
         ),
@@ -129,13 +105,11 @@ pub(crate) static ACTOR: Object = Object {
     keys: &[
         required(
             "component",
-            V0_1,
             "Component that the actor runs: the path of a `.wasm` file relative to the manifest, `sha256:DIGEST`, or `oci://REGISTRY/REPOSITORY:TAG`.",
             Shape::Component,
         ),
         optional(
             "build",
-            V0_1,
             "Shell command that builds the component. `weft build`, `dev` and `test` run it in the manifest's folder.",
             Shape::Text {
                 len_max: ARGUMENT_LEN_MAX,
@@ -144,19 +118,16 @@ pub(crate) static ACTOR: Object = Object {
         SOURCES,
         optional(
             "config",
-            V0_1,
             "Configuration values by key, which the actor reads through `wasi:config`.",
             Shape::Config,
         ),
         optional(
             "env",
-            V0_2,
             "Environment variables of the actor. Values can refer to secrets, as in `${secret:NAME}`.",
             Shape::Config,
         ),
         optional(
             "args",
-            V0_2,
             "Command-line arguments of the actor, after its name.",
             Shape::List(&Shape::Text {
                 len_max: ARGUMENT_LEN_MAX,
@@ -164,51 +135,43 @@ pub(crate) static ACTOR: Object = Object {
         ),
         optional(
             "files",
-            V0_2,
             "Files that the actor can read, as `SOURCE` or `SOURCE:/PATH`. A source is a file, folder or pattern relative to the manifest, or an artifact that `weft push FOLDER` made. `!PATTERN` leaves files out.",
             Shape::List(&PATH),
         ),
         optional(
             "preinitialize",
-            V0_3,
             "Run the component's start functions and its export `wizer-initialize` once on each host, and start every \
              instance from the result. Random seeds are then the same in all instances. Default: false.",
             Shape::Bool,
         ),
         optional(
             "limits",
-            V0_1,
             "Resource limits of the actor on each host, and of each invocation.",
             Shape::Limits,
         ),
         optional(
             "idempotent",
-            V0_1,
             "Functions that can safely run twice, as `INTERFACE.FUNCTION`: a failed call from another host is retried.",
             Shape::List(&Shape::Function),
         ),
         optional(
             "links",
-            V0_1,
             "Targets of the actor's imports, by interface. `INTERFACE#NAME` declares a named link, which the actor selects at run time.",
             Shape::Links,
         ),
         optional(
             "secrets",
-            V0_1,
             "Secrets by key, which the actor reads through `wasmcloud:secrets`. Each value is a source: `secret:NAME`, `env:WEFT_SECRET_NAME` or `file:PATH`.",
             Shape::Secrets,
         ),
         ALLOW_FROM,
         optional(
             "placement",
-            V0_2,
             "How the hosts that run the actor are chosen. Default: it runs on every host.",
             Shape::Object(&placement::KEYS),
         ),
         optional(
             "probe",
-            V0_2,
             "Health check that a new revision must pass on each of its hosts before it receives calls: `METHOD \
              /PATH`, or a function without parameters as `INTERFACE.FUNCTION`. Default: the host only checks that the \
              component can be instantiated.",
@@ -223,7 +186,6 @@ const PATH: Shape = Shape::Text {
 
 const SOURCES: Key = optional(
     "sources",
-    V0_1,
     "Files and folders that `build` reads, relative to the manifest. The build runs when any of them has \
              changed. Default: all files in the manifest's folder that `.gitignore` does not exclude.",
     Shape::List(&PATH),
@@ -231,7 +193,6 @@ const SOURCES: Key = optional(
 
 const ALLOW_FROM: Key = optional(
     "allowFrom",
-    V0_1,
     "Other apps that may link to this actor or provider: `NAMESPACE/APP`, `NAMESPACE/*`, or the name of an app in the same namespace. Default: none.",
     Shape::List(&Shape::Apps),
 );
@@ -242,81 +203,68 @@ pub(crate) static LIMITS: Object = Object {
     keys: &[
         optional(
             "concurrency",
-            V0_1,
             "Maximum number of invocations that run at the same time on one host.",
             Shape::Count(range::CONCURRENCY),
         ),
         optional(
             "queue",
-            V0_1,
             "Maximum number of invocations that wait in the queue on one host; further ones are rejected with status 503.",
             Shape::Count(range::QUEUE_LEN),
         ),
         optional(
             "queueWait",
-            V0_1,
             "Maximum time that an invocation waits in the queue before it is rejected with status 503.",
             Shape::Duration(range::QUEUE_WAIT),
         ),
         optional(
             "timeout",
-            V0_1,
             "Maximum time from the arrival of a call to its result. For HTTP, the time ends when the response headers \
              are ready.",
             Shape::Duration(range::TIMEOUT),
         ),
         optional(
             "streamTimeout",
-            V0_1,
             "Maximum duration of a streamed response after its headers.",
             Shape::Duration(range::STREAM_TIMEOUT),
         ),
         optional(
             "cpuTime",
-            V0_1,
             "Maximum CPU time of one invocation.",
             Shape::Duration(range::CPU_TIME),
         ),
         optional(
             "memory",
-            V0_1,
             "Maximum linear memory of one invocation.",
             Shape::Size(range::MEMORY_BYTES),
         ),
         optional(
             "requestBody",
-            V0_1,
             "Maximum size of a request's body.",
             Shape::Size(range::REQUEST_BODY_BYTES),
         ),
         optional(
             "log",
-            V0_1,
             "Maximum size of the log lines of one invocation; further lines are dropped.",
             Shape::Size(range::LOG_BYTES),
         ),
         optional(
             "reuse",
-            V0_1,
             "Maximum number of invocations that one instance serves, one after the other. If it is more than 1, an \
              invocation can see data that earlier invocations left in the instance's memory.",
             Shape::Count(range::REUSE),
         ),
         optional(
             "reuseIdle",
-            V0_1,
             "How long an idle instance waits for its next invocation, if `reuse` is more than 1.",
             Shape::Duration(range::REUSE_IDLE),
         ),
         optional(
             "instanceConcurrency",
-            V0_2,
             "Maximum number of requests that one instance of a WASI 0.3 handler serves at the same time. They share its memory, and a trap ends them all. At most `reuse`.",
             Shape::Count(range::INSTANCE_CONCURRENCY),
         ),
         optional(
             "ignoreClientAbort",
-            V0_2,
             "Continue an invocation when its client disconnects before the response.",
             Shape::Bool,
         ),
@@ -371,13 +319,11 @@ pub(crate) static HTTP_LINK: Object = Object {
 
 const TO_PROVIDER: Key = required(
     "provider",
-    V0_1,
     "Provider to link to: the name of a provider in this app, `APP/NAME` in this namespace, or `NAMESPACE/APP/NAME`.",
     Shape::Name,
 );
 const BUCKET: Key = optional(
     "bucket",
-    V0_1,
     "Bucket or container that the actor gets, regardless of the name that it opens. Default: the name that the actor \
      opens.",
     Shape::Text {
@@ -386,20 +332,17 @@ const BUCKET: Key = optional(
 );
 const SHARED: Key = optional(
     "shared",
-    V0_1,
     "Share keys, containers and subjects with other apps on the same provider. Default: false, which isolates each \
      app's data.",
     Shape::Bool,
 );
 const TO_ACTOR: Key = required(
     "actor",
-    V0_1,
     "Actor to link to: the name of an actor in this app, `APP/NAME` in this namespace, or `NAMESPACE/APP/NAME`.",
     Shape::Name,
 );
 const TO_HTTP: Key = required(
     "allow",
-    V0_1,
     "Allowed destinations, as `SCHEME://HOST[:PORT]`, with the scheme `http`, `https`, `*` (both), `h2c` (HTTP/2 without TLS), `tcp`, `udp`, `redis`, `rediss` or `postgres`. `*.NAME` matches all names below a domain. Private addresses are denied unless their address or range is listed.",
     Shape::List(&Shape::Allow),
 );
@@ -409,20 +352,17 @@ pub(crate) static PROVIDER: Object = Object {
     keys: &[
         optional(
             "capability",
-            V0_1,
             "Capability that the provider serves. Only the backends `memory`, `nats`, `actor` and `outside` require it.",
             Shape::Capability,
         ),
         required(
             "backend",
-            V0_1,
             "Backend that implements the capability.",
             Shape::Backend,
         ),
-        optional("config", V0_1, "Options of the backend.", Shape::BackendConfig),
+        optional("config", "Options of the backend.", Shape::BackendConfig),
         optional(
             "region",
-            V0_4,
             "Region of the provider's server, as in the label `region` of hosts. An embedded store has the region of its host.",
             Shape::Text {
                 len_max: crate::yaml::reader::HOST_LABEL_LEN_MAX,
@@ -430,32 +370,27 @@ pub(crate) static PROVIDER: Object = Object {
         ),
         optional(
             "actor",
-            V0_6,
             "Actor of this app that implements the store, for the backend `actor`. It exports an interface of `weft:provider`.",
             PATH,
         ),
         optional(
             "standbys",
-            V0_4,
             "Address of a standby for each region that has one, for the backend `postgres`. Standbys serve the reads of GET and HEAD requests. Requires `region`.",
             Shape::Config,
         ),
         optional(
             "migrations",
-            V0_1,
             "Folder with `.sql` files, relative to the manifest, for the backends `sqlite` and `postgres`. A deploy first runs those that have not run yet.",
             PATH,
         ),
         optional(
             "backup",
-            V0_3,
             "Scheduled backups to a blob store, for the backends `redb`, `sqlite` and `fs`, and for stores on `nats` without a `url`.",
             Shape::Object(&crate::backup::KEYS),
         ),
         ALLOW_FROM,
         optional(
             "command",
-            V0_1,
             "Command that hosts run to start a provider with the backend `outside`: the name of a file in the host's folder of programs, and its arguments. Requires `host` or `hostLabels`.",
             Shape::List(&Shape::Text {
                 len_max: ARGUMENT_LEN_MAX,
@@ -463,13 +398,11 @@ pub(crate) static PROVIDER: Object = Object {
         ),
         optional(
             "env",
-            V0_1,
             "Environment variables of the provider's process. Values can refer to secrets, as in `${secret:NAME}`.",
             Shape::Config,
         ),
         optional(
             "host",
-            V0_1,
             "Name of the host that starts the provider's process, or that stores the data of a new provider with an \
              embedded backend. Default for data: the first controller, or another controller if the first is \
              unavailable, or a host in the region to which the provider's actors are confined.",
@@ -477,32 +410,27 @@ pub(crate) static PROVIDER: Object = Object {
         ),
         optional(
             "hostLabels",
-            V0_1,
             "Labels of the hosts that start the provider's process, instead of `host`: each host with all of these \
              labels starts a process. For an embedded backend, one matching host stores the data.",
             Shape::Config,
         ),
         optional(
             "wit",
-            V0_1,
             "WIT file or folder with the world of a custom provider, relative to the manifest.",
             PATH,
         ),
         optional(
             "world",
-            V0_1,
             "World in `wit` whose exports the provider serves. Default: `NAME-provider`, or the only world.",
             PATH,
         ),
         optional(
             "exports",
-            V0_3,
             "Types of a custom provider's functions, by interface and function. `weft deploy` replaces `wit` with this key.",
             Shape::Exports,
         ),
         optional(
             "build",
-            V0_1,
             "Shell command that writes the program of `command` into `build/providers`. `weft build`, `dev` and `test` run it in the manifest's folder.",
             Shape::Text {
                 len_max: ARGUMENT_LEN_MAX,

@@ -2,30 +2,17 @@
 
 use super::keys::{LIMITS, LINK, MANIFEST};
 use super::{Manifest, write};
-use crate::capability::{self, OUTSIDE};
-use crate::link::{LinkKey, LinkTarget};
-use crate::platform::{Need, need};
-use crate::release::{Feature, Release, Requirement};
-use crate::trigger::route::RouteRecord;
+use crate::capability;
+use crate::release::{Release, Requirement};
 use crate::yaml::shape::{Object, Shape};
 use crate::yaml::write::Yaml;
 
 impl Manifest {
-    /// The keys, options and features of the app that some release does not support.
+    /// The keys and options of the app that the oldest release in a lattice may not support.
     #[must_use]
     pub fn requirements(&self) -> Vec<Requirement> {
         let mut found = Vec::new();
         for provider in self.providers.values() {
-            if provider.backend.value == OUTSIDE && !provider.capability.is_store() {
-                found.push(Feature::CustomProviders.into());
-            }
-            if provider.backend.value == capability::ACTOR {
-                found.push(Feature::ActorBackends.into());
-            }
-            if capability::uses_lattice_servers(&provider.backend.value, &provider.config) {
-                found.push(Feature::LatticeStores.into());
-            }
-
             let backend = capability::backend(provider.capability, &provider.backend.value);
             let options = backend.into_iter().flat_map(|backend| backend.options);
             let used = options.filter(|option| provider.config.contains_key(option.name));
@@ -35,39 +22,9 @@ impl Manifest {
             }));
         }
 
-        let links = self.actors.values().flat_map(|actor| &actor.links);
-        let features = links.filter_map(|(key, link)| link.target.value.feature(key));
-        found.extend(features.map(Requirement::from));
-
-        if self.routes().any(|route| route.path.contains("/:")) {
-            found.push(Feature::RouteParameters.into());
-        }
-        let mut guards = self.routes().filter_map(|route| route.options.jwt.as_ref());
-        if guards.any(|jwt| jwt.issuers().count() > 1) {
-            found.push(Feature::SeveralIssuers.into());
-        }
-        if self.routes().any(RouteRecord::fills_redirect) {
-            found.push(Feature::RedirectParameters.into());
-        }
-
         of_object(&MANIFEST, &write::tree(self), &mut found);
-        found.retain(|requirement| requirement.since > Release::V0_1);
+        found.retain(|requirement| requirement.since > Release::OLDEST);
         found
-    }
-}
-
-impl LinkTarget {
-    /// The feature that a link of the import `key` to this target uses, if some release does not support it.
-    #[must_use]
-    pub fn feature(&self, key: &LinkKey) -> Option<Feature> {
-        match self {
-            Self::Actor { .. } if key.is_http() => Some(Feature::HttpLinksToActors),
-            Self::Provider { .. } if need(&key.interface) == Need::Actor => Some(Feature::CustomProviders),
-            Self::Http { allow } if !allow.iter().all(|pattern| pattern.is_one_http_port()) => {
-                Some(Feature::WideAllowPatterns)
-            }
-            _ => None,
-        }
     }
 }
 
@@ -77,7 +34,7 @@ fn of_object(object: &Object, value: &Yaml, found: &mut Vec<Requirement>) {
         let Some(key) = object.keys.iter().find(|key| key.name == name) else {
             continue;
         };
-        if key.since > Release::V0_1 {
+        if key.since > Release::OLDEST {
             found.push(Requirement {
                 since: key.since,
                 what: format!("the key `{name}` in {}", object.place).into(),
@@ -113,85 +70,37 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::manifest::parse;
+    use crate::yaml::shape::{Key, optional};
 
     /// The keys that only a client or the leader reads.
     const NOT_STORED: [&str; 5] = ["build", "migrations", "sources", "wit", "world"];
 
-    fn required(actor: &str, rest: &str) -> Option<Release> {
-        let text = format!(
-            "{{ apiVersion: weft/v1, name: a, actors: {{ b: {{ component: b.wasm, {actor} }} }}, {rest} }}"
-        );
-        let requirements = parse("app.yaml", &text).unwrap().requirements();
-        requirements.iter().map(|requirement| requirement.since).max()
-    }
-
     #[test]
-    fn manifest_requires_the_release_of_its_newest_key_at_any_depth() {
-        let [second, third, fourth] = [Release::V0_2, Release::V0_3, Release::V0_4].map(Some);
-        let store = |keys: &str| {
-            format!(
-                "providers: {{ c: {{ capability: key-value, backend: nats, config: {{ url: 'nats://n', {keys} }} }} }}"
-            )
+    fn new_key_is_required_at_any_depth_but_only_where_it_is_used() {
+        const INNER: Object = Object {
+            place: "a part",
+            keys: &[
+                optional("old", "", Shape::Limits),
+                Key {
+                    since: Release::CURRENT,
+                    ..optional("new", "", Shape::Limits)
+                },
+            ],
         };
-        for (actor, rest, release) in [
-            (
-                "build: make, limits: { memory: 8MiB }",
-                "routes: [{ actor: b, path: /x }]",
-                None,
-            ),
-            ("links: { wasi:keyvalue: { provider: c } }", &store(""), None),
-            ("preinitialize: false", "", None),
-            (
-                "",
-                "providers: { c: { capability: sql, backend: actor, actor: b } }",
-                Some(Release::V0_6),
-            ),
-            ("env: { A: b }", "", second),
-            ("limits: { ignoreClientAbort: true }", "", second),
-            ("placement: { hosts: 1 }", "", second),
-            ("", "rollout: { steps: [10%] }", second),
-            (
-                "",
-                "schedules: [{ actor: b, every: '* * * * *', call: GET / }]",
-                second,
-            ),
-            ("", "routes: [{ actor: b, path: '/x/:id' }]", second),
-            ("", &store("domain: d"), second),
-            ("links: { wasi:http: { allow: ['tcp://db:5432'] } }", "", second),
-            (
-                "links: { wasi:http: { allow: ['https://a'], timeout: 1s } }",
-                "",
-                third,
-            ),
-            ("preinitialize: true", "", third),
-            ("", "record: failures", third),
-            (
-                "",
-                "routes: [{ actor: b, cors: { origins: ['https://a'] } }]",
-                third,
-            ),
-            ("", "routes: [{ actor: b, compress: true }]", third),
-            ("", "routes: [{ path: '/a/:id', redirect: /b }]", third),
-            ("", "routes: [{ path: '/a/:id', redirect: '/b/:id' }]", fourth),
-            ("", "routes: [{ files: dist, immutable: [] }]", fourth),
-            (
-                "",
-                "routes: [{ actor: b, jwt: { issuer: [a], jwks: 'https://a' } }]",
-                third,
-            ),
-            (
-                "",
-                "routes: [{ actor: b, jwt: { issuer: [a, b], jwks: 'https://a' } }]",
-                fourth,
-            ),
-            (
-                "links: { wasi:http: { allow: ['https://a'], circuitBreaker: false } }",
-                "",
-                fourth,
-            ),
-        ] {
-            assert_eq!(required(actor, rest), release, "{actor} {rest}");
+        let part = |key: &str| Yaml::Map(vec![(key.into(), Yaml::Map(Vec::new()))]);
+        let named = |part| Yaml::Map(vec![("a".into(), part)]);
+
+        for (key, expected) in [("old", None), ("new", Some("the key `new` in a part"))] {
+            for (shape, value) in [
+                (Shape::Object(&INNER), part(key)),
+                (Shape::Named(&INNER), named(part(key))),
+                (Shape::List(&Shape::Object(&INNER)), Yaml::List(vec![part(key)])),
+                (Shape::Either(&Shape::Limits, &Shape::Object(&INNER)), part(key)),
+            ] {
+                let mut found = Vec::new();
+                of_value(&shape, &value, &mut found);
+                assert_eq!(found.first().map(|required| &*required.what), expected);
+            }
         }
     }
 
@@ -243,32 +152,19 @@ mod tests {
     }
 
     #[test]
-    fn each_key_names_the_first_release_whose_schema_has_it() {
+    fn each_key_that_the_oldest_release_lacks_names_a_later_release() {
         let mut keys = Vec::new();
         keys_in(&Shape::Object(&MANIFEST), "", &mut keys);
         // A path names no backend, so a setting of several backends counts from its first release.
         keys.sort();
         keys.dedup_by(|later, first| later.0 == first.0);
 
-        for (release, commit) in [
-            (Release::V0_1, "73a01f6"),
-            (Release::V0_2, "fe629c92"),
-            (Release::V0_3, "0108790a"),
-            (Release::V0_4, "56a7b851"),
-            (Release::V0_5, "eb12a7ca"),
-        ] {
-            let file = format!(
-                "{}/../host/cli/tests/released/{commit}/manifest.schema.json",
-                env!("CARGO_MANIFEST_DIR")
-            );
-            let schema: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
-            let mut known = BTreeSet::new();
-            paths_in(&schema, &schema, "", &mut known);
-            let wrong: Vec<_> = keys
-                .iter()
-                .filter(|(path, since)| known.contains(path) != (*since <= release))
-                .collect();
-            assert!(wrong.is_empty(), "{release:?}: {wrong:?}");
-        }
+        let schema = include_str!("../../../host/cli/tests/released/f9c6442a/manifest.schema.json");
+        let schema: Value = serde_json::from_str(schema).unwrap();
+        let mut known = BTreeSet::new();
+        paths_in(&schema, &schema, "", &mut known);
+
+        keys.retain(|(path, since)| known.contains(path) != (*since == Release::OLDEST));
+        assert_eq!(keys, []);
     }
 }

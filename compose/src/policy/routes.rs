@@ -24,7 +24,7 @@ impl FromStr for RouteScope {
     fn from_str(text: &str) -> Result<Self, ()> {
         let text = text.split_once("://").map_or(text, |(_, rest)| rest);
         let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
-        let path = path.strip_suffix("/*").unwrap_or(path);
+        let path = path.trim_suffix("/*");
         Ok(Self {
             host: match host {
                 "" if !text.is_empty() => None,

@@ -25,7 +25,6 @@ use crate::encoding::{VERSION, version_up_to};
 use crate::fault::{FaultKind, Suggestion};
 use crate::key_parts::{KEY_LEN_MAX, escape, unescape};
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::release::Release::{V0_1, V0_2, V0_3, V0_4};
 use crate::text::{excerpt, one_of};
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional};
@@ -35,8 +34,7 @@ use crate::yaml::write::{Keys, Yaml, texts};
 /// The suffix that marks the path in a claim as exact. It is unambiguous because paths cannot contain spaces.
 pub const EXACT: &str = " exactly";
 
-/// The version of a route with `files`, `redirect` or `jwt`. An older host that joins later rejects such a record, instead of
-/// serving the route without checking tokens.
+/// The version with which a route with `files`, `redirect` or `jwt` is stored.
 const VERSION_WITH_OPTIONS: u32 = 2;
 
 const FILES_TARGET: &str = "(files)";
@@ -68,7 +66,7 @@ impl TargetKind {
 /// A route of an app, stored once for each of its claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteRecord {
-    /// [`VERSION`], or 2 if older hosts must not serve the route.
+    /// [`VERSION`], or [`VERSION_WITH_OPTIONS`].
     #[serde(deserialize_with = "version_up_to::<VERSION_WITH_OPTIONS, _>")]
     pub v: u32,
     /// The app that declares it.
@@ -153,15 +151,6 @@ impl RouteRecord {
             (None, Some(_)) => format!("{}/{FILES_TARGET}", self.app),
             (None, None) => format!("{}/{REDIRECT_TARGET}", self.app),
         }
-    }
-
-    /// Whether its redirect contains a parameter of its path.
-    pub fn fills_redirect(&self) -> bool {
-        let removed = |name: &str, _| self.has_parameter(name).then(String::new);
-        self.options
-            .redirect
-            .as_ref()
-            .is_some_and(|redirect| redirect.filled(removed) != redirect.to)
     }
 
     /// Whether `path` may be its path or a path below it. A segment `:NAME` on either side matches any segment.
@@ -266,55 +255,46 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         optional(
             "actor",
-            V0_1,
             "Actor of this app that handles the requests. A route has either `actor`, `files` or `redirect`.",
             Shape::Label,
         ),
         optional(
             "host",
-            V0_1,
             "Host name to match, or `*.NAME` for all names below a domain. Default: any host.",
             Shape::Host,
         ),
         optional(
             "path",
-            V0_1,
             "Path to match, together with all paths below it. A segment `:NAME` matches any segment. Default: `/`.",
             Shape::Path,
         ),
         optional(
             "exact",
-            V0_2,
             "Match only `path` itself, and not the paths below it. Default: false.",
             Shape::Bool,
         ),
         optional(
             "methods",
-            V0_1,
             "HTTP methods to match. Default: all methods that no other route with the same host and path lists.",
             Shape::List(&Shape::Method),
         ),
         optional(
             "headers",
-            V0_1,
             "Headers that a request must have, with their values.",
             Shape::Headers,
         ),
         optional(
             "stripPrefix",
-            V0_1,
             "Remove the route's path from the path that the actor sees, and pass it in the header `X-Forwarded-Prefix`. Default: false.",
             Shape::Bool,
         ),
         optional(
             "spinHeaders",
-            V0_2,
             "Add the `spin-*` headers, from which Spin components read their route and its parameters. Default: false.",
             Shape::Bool,
         ),
         optional(
             "files",
-            V0_3,
             "Folder of static files that the host serves, relative to the manifest.",
             Shape::Text {
                 len_max: TEXT_LEN_MAX,
@@ -322,7 +302,6 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "fallback",
-            V0_3,
             "With `files`: the file that is served for a page that does not exist, such as `index.html`.",
             Shape::Text {
                 len_max: TEXT_LEN_MAX,
@@ -330,13 +309,11 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "immutable",
-            V0_4,
             "With `files`: the folders, files and patterns whose content never changes, or `[]` for none. Browsers keep such files for a year. Default: files whose names contain a hash.",
             guards::TEXTS,
         ),
         optional(
             "redirect",
-            V0_3,
             "URL or path to which requests are redirected. `:NAME` stands for that segment of `path`. The rest of the path and the query are appended.",
             Shape::Text {
                 len_max: TEXT_LEN_MAX,
@@ -344,19 +321,16 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "status",
-            V0_3,
             "With `redirect`: 301, 302, 303, 307 or 308. Default: 302.",
             Shape::Count(REDIRECT_STATUSES),
         ),
         optional(
             "compress",
-            V0_3,
             "Compress responses with Brotli or gzip. Default: true for `files`, and false for an actor.",
             Shape::Bool,
         ),
         optional(
             "responseHeaders",
-            V0_4,
             "Headers to set on the route's responses, such as `Content-Security-Policy`.",
             Shape::Map(&Shape::Text {
                 len_max: response_headers::VALUE_LEN_MAX,
@@ -364,25 +338,21 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "cors",
-            V0_3,
             "Other origins whose pages may use this route.",
             Shape::Object(&guards::CORS),
         ),
         optional(
             "rateLimit",
-            V0_3,
             "Limit on the requests of each client.",
             Shape::Object(&guards::RATE_LIMIT),
         ),
         optional(
             "jwt",
-            V0_3,
             "Require a bearer token, and pass its claims to the actor in the header `Weft-Claims`.",
             Shape::Object(&guards::JWT),
         ),
         optional(
             "push",
-            V0_3,
             "Let the actor accept WebSockets and event streams, which the host holds: `true`, or a map of limits.",
             Shape::Either(&Shape::Bool, &Shape::Object(&options::PUSH)),
         ),

@@ -16,7 +16,6 @@ use crate::call::{self, ActorCall};
 use crate::encoding::{VERSION, known_version};
 use crate::fault::{FaultKind, Span};
 use crate::name::{ActorName, AppName, ProviderName, ScheduleName};
-use crate::release::Release::V0_2;
 use crate::text::excerpt;
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional, required};
@@ -217,10 +216,9 @@ impl fmt::Display for ScheduleRecord {
 pub(crate) static KEYS: Object = Object {
     place: "a schedule",
     keys: &[
-        required("actor", V0_2, "Actor of this app that is called.", Shape::Label),
+        required("actor", "Actor of this app that is called.", Shape::Label),
         required(
             "every",
-            V0_2,
             "Cron expression: minute, hour, day, month and weekday, optionally preceded by a field for seconds; or \
              `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`.",
             Shape::Text {
@@ -229,19 +227,16 @@ pub(crate) static KEYS: Object = Object {
         ),
         required(
             "call",
-            V0_2,
             "Call to make: `METHOD /PATH`, or a function without parameters as `INTERFACE.FUNCTION`.",
             call::SHAPE,
         ),
         optional(
             "name",
-            V0_2,
             "Name of the schedule, unique within the app. Default: the actor's name.",
             Shape::Label,
         ),
         optional(
             "timezone",
-            V0_2,
             "Time zone of the expression, by its IANA name. Default: `UTC`.",
             Shape::Text {
                 len_max: ZONE_LEN_MAX,
@@ -249,7 +244,6 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "missed",
-            V0_2,
             "Policy for runs that are more than a minute late: `run` makes up for the latest missed run, and `skip` \
              skips them all. Default: `skip`.",
             Shape::Text { len_max: 4 },

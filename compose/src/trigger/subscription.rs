@@ -12,7 +12,6 @@ use crate::capability::Capability;
 use crate::encoding::{VERSION, version_up_to};
 use crate::fault::FaultKind;
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::release::Release::{V0_1, V0_5};
 use crate::text::excerpt;
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional, required};
@@ -25,7 +24,7 @@ pub const SUBJECT_LEN_MAX: usize = 100;
 /// The longest name of a group, in bytes.
 pub const GROUP_LEN_MAX: usize = 63;
 
-/// An older host must reject the record of an ordered subscription, because its member would lift the order of the whole group.
+/// The version with which an ordered subscription is stored.
 const ORDERED_VERSION: u32 = 2;
 
 /// A subscription of an actor to messages.
@@ -72,13 +71,11 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         required(
             "provider",
-            V0_1,
             "Messaging provider: the name of a provider in this app, or `NAMESPACE/APP/NAME`.",
             Shape::Name,
         ),
         required(
             "subject",
-            V0_1,
             "Subject to subscribe to: tokens separated by dots. `*` matches one token, `>` at the end one or more.",
             Shape::Pattern {
                 pattern: "^[!-~]+$",
@@ -88,13 +85,11 @@ pub(crate) static KEYS: Object = Object {
         ),
         required(
             "actor",
-            V0_1,
             "Actor of this app that handles the messages.",
             Shape::Label,
         ),
         optional(
             "group",
-            V0_1,
             "Queue group: each message is delivered to one subscriber of the group, over all hosts. Default: the actor's name.",
             Shape::Pattern {
                 pattern: "^[A-Za-z0-9_-]+$",
@@ -104,13 +99,11 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "shared",
-            V0_1,
             "Subscribe to the subjects that all apps on the provider share. Default: false, the app's own subjects.",
             Shape::Bool,
         ),
         optional(
             "ordered",
-            V0_5,
             "Handle one message at a time over all hosts, in the order of the stream. Requires the backend `jetstream`. Default: false.",
             Shape::Bool,
         ),

@@ -13,7 +13,6 @@ use crate::encoding::{VERSION, known_version};
 use crate::fault::FaultKind;
 use crate::limits::{WATCH_BUCKET_LEN_MAX, WATCHED_LEN_MAX};
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::release::Release::V0_1;
 use crate::text::excerpt;
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional, required};
@@ -69,13 +68,11 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         required(
             "provider",
-            V0_1,
             "Key-value provider: the name of a provider in this app, or `NAMESPACE/APP/NAME`.",
             Shape::Name,
         ),
         required(
             "bucket",
-            V0_1,
             "Bucket to watch, by the name with which actors open it.",
             Shape::Pattern {
                 pattern: "^[!-.0-~]+$",
@@ -85,7 +82,6 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "keys",
-            V0_1,
             "Prefix of the keys to watch. Default: all keys of the bucket.",
             Shape::Pattern {
                 pattern: "^[!-~]*$",
@@ -95,13 +91,11 @@ pub(crate) static KEYS: Object = Object {
         ),
         required(
             "actor",
-            V0_1,
             "Actor of this app that is called for each change.",
             Shape::Label,
         ),
         optional(
             "shared",
-            V0_1,
             "Watch a bucket that all apps on the provider share. Default: false, the app's own bucket.",
             Shape::Bool,
         ),

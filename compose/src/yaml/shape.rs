@@ -82,20 +82,20 @@ pub(crate) enum Shape {
     Either(&'static Shape, &'static Shape),
 }
 
-pub(crate) const fn required(name: &'static str, since: Release, about: &'static str, shape: Shape) -> Key {
+pub(crate) const fn required(name: &'static str, about: &'static str, shape: Shape) -> Key {
     Key {
         name,
-        since,
+        since: Release::OLDEST,
         required: true,
         about,
         shape,
     }
 }
 
-pub(crate) const fn optional(name: &'static str, since: Release, about: &'static str, shape: Shape) -> Key {
+pub(crate) const fn optional(name: &'static str, about: &'static str, shape: Shape) -> Key {
     Key {
         name,
-        since,
+        since: Release::OLDEST,
         required: false,
         about,
         shape,

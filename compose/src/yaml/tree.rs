@@ -168,7 +168,7 @@ pub(crate) fn read(text: &str, before: u32, faults: &mut Collector) -> Option<Rc
         return None;
     }
 
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let text = text.trim_prefix('\u{feff}');
     let mut builder = Builder {
         faults,
         open: Vec::new(),

@@ -1,7 +1,6 @@
 //! Valid manifests.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use proptest::collection::btree_map;
@@ -45,18 +44,22 @@ fn full_example_manifest_is_parsed() {
 }
 
 #[test]
-fn yaml_that_releases_accept_is_read_although_the_standard_forbids_it() {
+fn stored_manifest_keeps_the_characters_that_yaml_forbids_without_quotes_or_escapes() {
     for (config, value) in [
-        ("{ key: > }", ">"),
-        ("{ key: |a }", "|a"),
-        ("{ key: \"\u{1b}[31m\" }", "\u{1b}[31m"),
-        ("{ key: a } # it\u{e2}\u{80}\u{99}s", "a"),
+        ("{ key: '>' }", ">"),
+        ("{ key: '|a' }", "|a"),
+        (r#"{ key: "\e[31m" }"#, "\u{1b}[31m"),
+        (
+            r#"{ key: "it\u00e2\u0080\u0099s\x7f\uffff" }"#,
+            "it\u{e2}\u{80}\u{99}s\u{7f}\u{ffff}",
+        ),
     ] {
         let source = format!(
             "apiVersion: weft/v1\nname: shop\nactors:\n  a:\n    component: a.wasm\n    config: {config}\n"
         );
 
-        let manifest = parse("app.yaml", &source).unwrap();
+        let stored = parse("app.yaml", &source).unwrap().to_yaml();
+        let manifest = parse("app.yaml", &stored).unwrap();
 
         assert_eq!(manifest.actors["a"].config["key"], value, "{config}");
     }
@@ -86,14 +89,10 @@ fn manifest_is_written_as_canonical_yaml() {
 }
 
 #[test]
-fn example_apps_are_valid() {
-    let apps = Path::new(env!("CARGO_MANIFEST_DIR")).join("apps");
-    for app in std::fs::read_dir(apps).unwrap() {
-        let file = app.unwrap().path().join("app.yaml");
-        let text = std::fs::read_to_string(&file).unwrap();
-        if let Err(faults) = parse(&file.to_string_lossy(), &text) {
-            panic!("{}", faults.render(&text));
-        }
+fn example_shop_is_valid() {
+    let text = include_str!("../../../actors/examples/shop/app.yaml");
+    if let Err(faults) = parse("app.yaml", text) {
+        panic!("{}", faults.render(text));
     }
 }
 

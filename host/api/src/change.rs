@@ -139,7 +139,6 @@ pub struct Changed {
     /// A summary of the change, with one line for each item.
     pub summary: Vec<String>,
     /// The parts of the desired state that this host failed to apply. The host retries automatically.
-    #[serde(deserialize_with = "crate::condition::released::typed")]
     pub conditions: Vec<crate::Condition>,
     /// Warnings about side effects of the change. Missing if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -199,7 +198,7 @@ pub struct Applied {
     pub pending: Vec<String>,
     /// Hosts that cannot receive changes. Their conditions give the reason.
     pub unable: Vec<String>,
-    /// Hosts that have fallen silent, and may still run. Versions up to 0.3 do not report them.
+    /// Hosts that have fallen silent, and may still run.
     #[serde(default)]
     pub unreachable: Vec<String>,
 }

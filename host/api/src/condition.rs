@@ -1,9 +1,6 @@
 //! Conditions: the differences between the desired and the actual state.
 //!
-//! Programs decide by the kind, the object and the cause of a condition. Its subject and its reason are for people. Only
-//! [`released`] reads them, because hosts up to Weft 0.3 send nothing else.
-
-pub(crate) mod released;
+//! Programs decide by the kind, the object and the cause of a condition. Its subject and its reason are for people.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,8 +26,8 @@ pub enum ConditionKind {
     Certificate,
     /// Automatic HTTPS is enabled, but the lattice orders no certificates.
     Https,
-    /// A host runs a version that ignores placements.
-    Placements,
+    /// Another host runs a version that is too old for this lattice.
+    Version,
     /// The host has not applied a change in time.
     Host,
     /// The host fails to store recordings.
@@ -129,7 +126,7 @@ impl ConditionKind {
             Self::Member => "member",
             Self::Certificate => "certificate of",
             Self::Https => "certificate orders",
-            Self::Placements => "placements",
+            Self::Version => "version of",
             Self::Host => "host",
             Self::Recordings => "recordings",
             Self::Record => "record",
@@ -228,7 +225,7 @@ pub enum Cause {
 /// A difference between the desired and the actual state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Condition {
-    /// The kind of the condition. Hosts up to Weft 0.3 send neither this field nor the next five.
+    /// The kind of the condition.
     #[serde(default)]
     pub kind: ConditionKind,
     /// Full name of the actor, provider, app, namespace or schedule concerned. For a link, a queue, a subscription or a watch,
@@ -287,7 +284,6 @@ pub struct Conditions {
     /// Index of the control store that the conditions refer to.
     pub index: u64,
     /// The conditions; empty if the desired state is reached.
-    #[serde(deserialize_with = "released::typed")]
     pub conditions: Vec<Condition>,
     /// With `hosts`: names of the hosts that did not respond.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -31,10 +31,10 @@ pub struct HostFacts {
     pub time_ms: i64,
     /// Lower bound on how far the host's clock differs from the responding host's clock. Positive if it is ahead.
     pub clock_skew_ms: i64,
-    /// Starts in the last 15 minutes whose previous run has ended without an orderly stop. Versions up to 0.4 do not report it.
+    /// Starts in the last 15 minutes whose previous run has ended without an orderly stop.
     #[serde(default)]
     pub recent_crashes: Option<u64>,
-    /// Time since the host's start, in seconds. Versions up to 0.2 report neither this field nor the next four.
+    /// Time since the host's start, in seconds.
     #[serde(default)]
     pub uptime_s: Option<u64>,
     /// Number of processors that the host may use.
@@ -58,7 +58,7 @@ pub struct HostFacts {
     /// Expiry time of the certificate for each server name, in seconds since 1970. The names that begin with `NATS` stand for the
     /// certificates and the credentials of the connection to NATS.
     pub certificates: BTreeMap<String, u64>,
-    /// Digests of the certificates that the host has loaded. Null like `running_jobs`.
+    /// Digests of the certificates that the host has loaded.
     #[serde(default)]
     pub certificate_digests: Option<Vec<String>>,
     /// Public key of the host's NATS credentials, if it has a credentials file.
@@ -68,13 +68,12 @@ pub struct HostFacts {
     #[serde(default)]
     pub scheduled_runs: Vec<String>,
     /// The actors whose jobs the host is running. If the host stopped, those jobs would start again elsewhere.
-    /// Null if this host, or the host that has asked it, runs Weft 0.3 or older.
     #[serde(default)]
     pub running_jobs: Option<Vec<String>>,
-    /// The queues whose tables the host can use. Null like `running_jobs`.
+    /// The queues whose tables the host can use.
     #[serde(default)]
     pub usable_queues: Option<Vec<UsableQueue>>,
-    /// The error of each signal that the host fails to export. Versions up to 0.5 report neither this field nor the next three.
+    /// The error of each signal that the host fails to export.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub export_errors: BTreeMap<String, String>,
     /// The host's limit on the connections of clients, if it has refused one in the last 30 s.
@@ -130,7 +129,7 @@ pub struct NatsFacts {
     pub is_managed: bool,
     /// Number of servers that the host is configured with.
     pub servers: usize,
-    /// Their addresses, as `HOST:PORT`. Versions up to 0.3 do not report them.
+    /// Their addresses, as `HOST:PORT`.
     #[serde(default)]
     pub addresses: Vec<String>,
     /// Number of servers that accepted a connection at the last check.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use weft_compose::release::{Release, UnsupportedHost};
 
 /// A host. When one host describes another, fields that only the described host knows are missing or null.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -13,7 +14,7 @@ pub struct Host {
     pub host: String,
     /// Version of Weft that the host runs.
     pub version: String,
-    /// The git commit from which it was built. Versions up to 0.2 do not report it.
+    /// The git commit from which it was built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
     /// `draining` once the host has begun to stop.
@@ -122,6 +123,26 @@ pub struct Hosts {
     pub gone: Vec<GoneHost>,
 }
 
+impl Hosts {
+    /// Returns a running host that is too old for this build to start as the host `own`.
+    ///
+    /// There is none if a host already runs this release. That lattice keeps the old host out, and its hosts must be able to restart.
+    pub fn obstacle_to_upgrade(&self, own: &str) -> Option<UnsupportedHost> {
+        let is_alive = |host: &Host| host.seen.as_ref().is_some_and(|seen| seen.standing == "alive");
+        let alive = self.hosts.iter().filter(|host| is_alive(host));
+        if alive
+            .clone()
+            .any(|host| Release::CURRENT.is_newer_than(&host.version) == Some(false))
+        {
+            return None;
+        }
+
+        alive
+            .filter(|host| host.host != own)
+            .find_map(|host| UnsupportedHost::of(&host.host, &host.version))
+    }
+}
+
 /// Which lines of the log to read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LogQuery {
@@ -194,4 +215,44 @@ pub struct NamedHost {
     pub host: weft_compose::HostName,
     /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_running_host_that_is_too_old_stops_the_first_upgrade() {
+        let host = |(name, version, standing): (&str, &str, &str)| Host {
+            host: name.to_owned(),
+            version: version.to_owned(),
+            seen: Some(Seen {
+                standing: standing.to_owned(),
+                ..Seen::default()
+            }),
+            ..Host::default()
+        };
+        let old = ("b", "0.5.0-dev", "alive");
+        let last = ("c", "0.6.0-dev", "alive");
+        let upgraded = ("c", env!("CARGO_PKG_VERSION"), "alive");
+
+        for (hosts, is_stopped) in [
+            (vec![old], true),
+            (vec![last, old], true),
+            (vec![last, ("b", "", "alive")], false),
+            (vec![last, ("b", "0.5.0-dev", "suspect")], false),
+            (vec![last, ("own", "0.5.0-dev", "alive")], false),
+            (vec![upgraded, old], false),
+        ] {
+            let listed = Hosts {
+                hosts: hosts.iter().copied().map(host).collect(),
+                gone: Vec::new(),
+            };
+            assert_eq!(
+                listed.obstacle_to_upgrade("own").is_some(),
+                is_stopped,
+                "{hosts:?}"
+            );
+        }
+    }
 }

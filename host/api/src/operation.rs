@@ -90,8 +90,6 @@ pub struct Operation {
     pub repeat: Repeat,
     /// Whether its answer comes from the host's copy of the records, which may be out of date.
     pub reads_records: bool,
-    /// Whether the leader answers it without compiling a component or copying data.
-    pub is_brief: bool,
     /// Whether it is traced as a step of the control plane. Reads are not, because the console repeats them constantly.
     pub is_traced: bool,
     pub(crate) summary: &'static str,
@@ -163,7 +161,6 @@ impl Operation {
             answered_by,
             repeat,
             reads_records: false,
-            is_brief: false,
             summary: "",
             about: "",
             query: Q::QUERY,
@@ -178,13 +175,6 @@ impl Operation {
     pub(crate) fn reading_records(self) -> Self {
         Self {
             reads_records: true,
-            ..self
-        }
-    }
-
-    pub(crate) fn brief(self) -> Self {
-        Self {
-            is_brief: true,
             ..self
         }
     }

@@ -47,7 +47,7 @@ operations! {
     ROLL_BACK: <Empty, RollBack, Changed> = POST("/v1/rollback", Namespace, Leader, ById)
         .summary("Deploys an earlier revision of an app again; data stays as it is")
         .answers("The revision is deployed, and this host has applied the change.");
-    DELETE_APP: <DeleteAppQuery, Empty, Changed> = DELETE("/v1/apps/{namespace}/{app}", Namespace, Leader, ById).brief()
+    DELETE_APP: <DeleteAppQuery, Empty, Changed> = DELETE("/v1/apps/{namespace}/{app}", Namespace, Leader, ById)
         .summary("Deletes an app; data that its providers stored stays on disk")
         .answers("The app is deleted, and this host has applied the change.");
     LIST_ACTORS: <ByName, Empty, Actors> = GET("/v1/actors", Namespace, AnyHost, Safe).reading_records()
@@ -102,10 +102,10 @@ operations! {
     LIST_LINKS: <ByName, Empty, Links> = GET("/v1/links", Namespace, AnyHost, Safe).reading_records()
         .summary("Lists the links: what the imports of actors resolve to")
         .answers("The links.");
-    PUT_LINK: <Empty, PutLink, Changed> = PUT("/v1/links", Namespace, Leader, ById).brief()
+    PUT_LINK: <Empty, PutLink, Changed> = PUT("/v1/links", Namespace, Leader, ById)
         .summary("Links an import of an actor, until a changed manifest of the app is deployed")
         .answers("The import is linked, and this host has applied the change.");
-    DELETE_LINK: <Empty, DeleteLink, Changed> = DELETE("/v1/links", Namespace, Leader, ById).brief()
+    DELETE_LINK: <Empty, DeleteLink, Changed> = DELETE("/v1/links", Namespace, Leader, ById)
         .summary("Deletes a link, until a changed manifest of the app is deployed")
         .answers("The link is deleted, and this host has applied the change.");
     LIST_SUBSCRIPTIONS: <ByName, Empty, Subscriptions> = GET("/v1/subscriptions", Namespace, AnyHost, Safe).reading_records()
@@ -114,16 +114,16 @@ operations! {
     LIST_WATCHES: <ByName, Empty, Watches> = GET("/v1/watches", Namespace, AnyHost, Safe).reading_records()
         .summary("Lists the watches of actors on keys")
         .answers("The watches.");
-    PUT_PLACEMENT: <Empty, Placement, Changed> = PUT("/v1/placements", Namespace, Leader, ById).brief()
+    PUT_PLACEMENT: <Empty, Placement, Changed> = PUT("/v1/placements", Namespace, Leader, ById)
         .summary("Places an actor on a host; an actor with placements runs only on those hosts")
         .answers("The actor is placed, and this host has applied the change.");
-    DELETE_PLACEMENT: <Empty, Placement, Changed> = DELETE("/v1/placements", Namespace, Leader, ById).brief()
+    DELETE_PLACEMENT: <Empty, Placement, Changed> = DELETE("/v1/placements", Namespace, Leader, ById)
         .summary("Removes an actor's placement on a host; an actor without placements runs on every host")
         .answers("The placement is removed, and this host has applied the change.");
     LIST_ROLLOUTS: <RolloutQuery, Empty, Rollouts> = GET("/v1/rollouts", Namespace, AnyHost, Safe).reading_records()
         .summary("Lists the last rollout of each app")
         .answers("The rollouts.");
-    CHANGE_ROLLOUT: <Empty, ChangeRollout, Changed> = POST("/v1/rollouts", Namespace, Leader, ById).brief()
+    CHANGE_ROLLOUT: <Empty, ChangeRollout, Changed> = POST("/v1/rollouts", Namespace, Leader, ById)
         .summary("Pauses, resumes, promotes or aborts the rollout of an app")
         .answers("This host has applied the change.");
     LIST_EVENTS: <EventQuery, Empty, Events> = GET("/v1/events", Namespace, Controller, Safe)
@@ -135,13 +135,13 @@ operations! {
     RUN_SCHEDULE: <Empty, RunSchedule, ScheduleRun> = POST("/v1/schedules/run", Namespace, Leader, Never)
         .summary("Runs a schedule once")
         .answers("How the run has ended, or `started` if it takes longer than 150 s.");
-    PUT_CORDON: <Empty, Cordon, Changed> = PUT("/v1/cordons", Admin, Leader, ById).brief()
+    PUT_CORDON: <Empty, Cordon, Changed> = PUT("/v1/cordons", Admin, Leader, ById)
         .summary("Cordons a host")
         .answers("The host is cordoned.");
-    DELETE_CORDON: <Empty, NamedHost, Changed> = DELETE("/v1/cordons", Admin, Leader, ById).brief()
+    DELETE_CORDON: <Empty, NamedHost, Changed> = DELETE("/v1/cordons", Admin, Leader, ById)
         .summary("Lets the planner choose a host again")
         .answers("The host is not cordoned.");
-    FORGET_HOST: <Empty, NamedHost, Changed> = DELETE("/v1/hosts", Admin, Leader, ById).brief()
+    FORGET_HOST: <Empty, NamedHost, Changed> = DELETE("/v1/hosts", Admin, Leader, ById)
         .summary("Forgets a host that is gone")
         .answers("The host is forgotten.");
     GET_CAPACITY: <CapacityQuery, Empty, Capacity> = GET("/v1/capacity", Reader, AnyHost, Safe).reading_records()
@@ -150,19 +150,19 @@ operations! {
     LIST_TOKENS: <ByName, Empty, Tokens> = GET("/v1/tokens", Admin, AnyHost, Safe).reading_records()
         .summary("Lists the named tokens")
         .answers("The tokens.");
-    PUT_TOKEN: <Empty, PutToken, Changed> = PUT("/v1/tokens", Admin, Leader, ById).brief()
+    PUT_TOKEN: <Empty, PutToken, Changed> = PUT("/v1/tokens", Admin, Leader, ById)
         .summary("Creates a token")
         .answers("This host accepts the token.");
-    DELETE_TOKEN: <Empty, DeleteToken, Changed> = DELETE("/v1/tokens", Admin, Leader, ById).brief()
+    DELETE_TOKEN: <Empty, DeleteToken, Changed> = DELETE("/v1/tokens", Admin, Leader, ById)
         .summary("Revokes a token")
         .answers("This host refuses the token.");
     LIST_POLICIES: <ByName, Empty, Policies> = GET("/v1/policies", Namespace, AnyHost, Safe).reading_records()
         .summary("Lists the policies of namespaces")
         .answers("The policies. With a name, the policy of that namespace, even if it has no apps.");
-    CHANGE_POLICY: <Empty, ChangePolicy, Changed> = POST("/v1/policies", Admin, Leader, ById).brief()
+    CHANGE_POLICY: <Empty, ChangePolicy, Changed> = POST("/v1/policies", Admin, Leader, ById)
         .summary("Adds or removes rules and limits in the policy of a namespace")
         .answers("This host has applied the change. The warnings name deployed apps that break a rule.");
-    DELETE_POLICY: <Empty, DeletePolicy, Changed> = DELETE("/v1/policies", Admin, Leader, ById).brief()
+    DELETE_POLICY: <Empty, DeletePolicy, Changed> = DELETE("/v1/policies", Admin, Leader, ById)
         .summary("Returns a namespace to the default policy")
         .answers("This host has applied the change.");
     AWAIT_APPLIED: <AppliedQuery, Empty, Applied> = GET("/v1/applied", Namespace, AnyHost, Safe)
@@ -171,10 +171,10 @@ operations! {
     LIST_QUOTAS: <ByName, Empty, Quotas> = GET("/v1/quotas", Reader, AnyHost, Safe).reading_records()
         .summary("Lists the quotas of namespaces, and what this host has refused because of them")
         .answers("The quotas.");
-    PUT_QUOTA: <Empty, PutQuota, Changed> = PUT("/v1/quotas", Admin, Leader, ById).brief()
+    PUT_QUOTA: <Empty, PutQuota, Changed> = PUT("/v1/quotas", Admin, Leader, ById)
         .summary("Sets the quota of a namespace, replacing any previous one")
         .answers("The quota is set, and this host has applied the change.");
-    DELETE_QUOTA: <Empty, DeleteQuota, Changed> = DELETE("/v1/quotas", Admin, Leader, ById).brief()
+    DELETE_QUOTA: <Empty, DeleteQuota, Changed> = DELETE("/v1/quotas", Admin, Leader, ById)
         .summary("Deletes the quota of a namespace")
         .answers("The quota is deleted, and this host has applied the change.");
     LIST_CERTIFICATES: <Empty, Empty, Certificates> = GET("/v1/certificates", Namespace, AnyHost, Safe).reading_records()
@@ -304,16 +304,16 @@ operations! {
     LIST_FAULTS: <ByName, Empty, InjectedFaults> = GET("/v1/faults", Namespace, AnyHost, Safe)
         .summary("Lists the injected faults that have not ended")
         .answers("The faults.");
-    PUT_FAULT: <Empty, PutFault, Changed> = PUT("/v1/faults", Namespace, Leader, ById).brief()
+    PUT_FAULT: <Empty, PutFault, Changed> = PUT("/v1/faults", Namespace, Leader, ById)
         .summary("Injects delays or failures into the calls of an actor, for a limited time")
         .answers("The fault is injected, and this host has applied the change.");
-    DELETE_FAULT: <Empty, DeleteFault, Changed> = DELETE("/v1/faults", Namespace, Leader, ById).brief()
+    DELETE_FAULT: <Empty, DeleteFault, Changed> = DELETE("/v1/faults", Namespace, Leader, ById)
         .summary("Ends injected faults")
         .answers("The faults have ended, and this host has applied the change.");
-    PUT_VERBOSITY: <Empty, PutVerbosity, Changed> = PUT("/v1/verbosity", Namespace, Leader, ById).brief()
+    PUT_VERBOSITY: <Empty, PutVerbosity, Changed> = PUT("/v1/verbosity", Namespace, Leader, ById)
         .summary("Raises the log level or the sampling of an app, for a limited time")
         .answers("The change is stored, and this host has applied it.");
-    DELETE_VERBOSITY: <Empty, DeleteVerbosity, Changed> = DELETE("/v1/verbosity", Namespace, Leader, ById).brief()
+    DELETE_VERBOSITY: <Empty, DeleteVerbosity, Changed> = DELETE("/v1/verbosity", Namespace, Leader, ById)
         .summary("Returns an app to the log level and the sampling of its hosts")
         .answers("The change is stored, and this host has applied it.");
     GET_DIAGNOSTICS: <DiagnosticsQuery, Empty, Diagnostics> = GET("/v1/diagnostics", Reader, AnyHost, Safe)
@@ -362,10 +362,10 @@ operations! {
     LIST_SECRETS: <ByName, Empty, Secrets> = GET("/v1/secrets", Namespace, AnyHost, Safe).reading_records()
         .summary("Lists secrets with their versions and users, never their values")
         .answers("The secrets.");
-    PUT_SECRET: <Empty, PutSecret, Changed> = PUT("/v1/secrets", Namespace, Leader, ById).brief()
+    PUT_SECRET: <Empty, PutSecret, Changed> = PUT("/v1/secrets", Namespace, Leader, ById)
         .summary("Stores the next version of a secret, sealed by the client")
         .answers("The secret is stored, and this host has applied the change: new invocations get the new value.");
-    DELETE_SECRET: <Empty, DeleteSecret, Changed> = DELETE("/v1/secrets", Namespace, Leader, ById).brief()
+    DELETE_SECRET: <Empty, DeleteSecret, Changed> = DELETE("/v1/secrets", Namespace, Leader, ById)
         .summary("Deletes a secret: actors lose it at once, open providers keep the value that they have")
         .answers("The secret is deleted.");
     RESEAL_SECRETS: <Empty, Empty, Changed> = POST("/v1/secrets/reseal", Admin, Leader, Never)
@@ -375,7 +375,7 @@ operations! {
         .summary("Starts moving the data of key-value, sql and blob-store providers to the backends or addresses that a manifest \
             names for them")
         .answers("The active moves; `GET /v1/providers` shows their progress.");
-    MOVE_TO_HOST: <Empty, MoveToHost, Moves> = POST("/v1/providers/move", Admin, Leader, Never).brief()
+    MOVE_TO_HOST: <Empty, MoveToHost, Moves> = POST("/v1/providers/move", Admin, Leader, Never)
         .summary("Moves the data of a provider whose backend stores it on one host to another host")
         .answers("The move; none if the host has the data already, or if nothing is copied.");
     CANCEL_MOVE: <Empty, CancelMove, CancelledMove> = DELETE("/v1/moves", Namespace, Leader, Never)

@@ -48,7 +48,7 @@ const NAMED_MAX: usize = 5;
 pub struct LatticeProblem {
     /// Its kind.
     pub kind: ProblemKind,
-    /// How much it affects calls. Hosts up to Weft 0.5 do not report it.
+    /// How much it affects calls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// The kind of the condition that it stands for, if any.
@@ -295,7 +295,7 @@ fn rank(problem: &LatticeProblem, evidence: &Evidence) -> (ProblemKind, bool) {
 
 /// A full name without the default namespace.
 fn short(name: &str) -> &str {
-    name.strip_prefix("default/").unwrap_or(name)
+    name.trim_prefix("default/")
 }
 
 fn app_of(name: &str) -> &str {

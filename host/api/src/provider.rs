@@ -52,7 +52,7 @@ pub struct Provider {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served_on: Vec<String>,
     /// The hosts whose newest process of the provider is not healthy, or that get no answer from it. Only requests with
-    /// `hosts=true` get this field, and only from Weft 0.4 on.
+    /// `hosts=true` get this field, and only once a host has reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starting_on: Option<Vec<String>>,
     /// Configuration from the manifest, without passwords in addresses.

@@ -110,7 +110,7 @@ impl<R> ApiRequest<R> {
     }
 }
 
-/// A path with the fields of `query` that are set. An unset flag is left out, because an older host may not know it.
+/// A path with the fields of `query` that are set. An unset flag is left out, because a host of the last release rejects a new flag.
 pub fn with_query(path: &str, query: &impl Serialize) -> String {
     let fields = serde_json::json!(query);
     let mut pairs = url::form_urlencoded::Serializer::new(String::new());

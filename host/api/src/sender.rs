@@ -25,7 +25,7 @@ pub fn describe_sender(by: &str) -> String {
         .chain(parts.map(|host| format!("host {host}")))
         .collect();
 
-    let mut text = describe_name(name.strip_suffix(" by NATS").unwrap_or(name));
+    let mut text = describe_name(name.trim_suffix(" by NATS"));
     if !name.starts_with("member:") && (name.ends_with(" by NATS") || client.is_some() || details.is_empty())
     {
         text += " via NATS";

@@ -58,7 +58,7 @@ pub struct Stats {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<StatsRow>,
     /// The number of HTTP requests by actor and status, which is `0` if the client has left. Requests without a route
-    /// have the name `(no route)`. Hosts up to Weft 0.4 do not report it.
+    /// have the name `(no route)`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub statuses: Vec<StatsRow>,
     /// Calls between actors by caller and callee, as the caller saw them.
@@ -93,7 +93,7 @@ pub struct Stats {
     /// Invocations over time, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<StatsSample>,
-    /// With `curves`: values over time. Hosts up to Weft 0.4 do not report them.
+    /// With `curves`: values over time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub curves: Option<Curves>,
     /// Number of rows that were omitted because of `limit`.
@@ -142,7 +142,7 @@ pub struct StatsRow {
     pub p95_ms: Option<f64>,
     /// 99th percentile of the duration.
     pub p99_ms: Option<f64>,
-    /// Sum of the durations. Hosts up to Weft 0.3 do not report it.
+    /// Sum of the durations.
     #[serde(default)]
     pub total_ms: f64,
     /// The current load of an app, actor or host.
@@ -210,7 +210,7 @@ pub struct StatsSample {
     pub errors: u64,
     /// HTTP requests that failed.
     pub failed_requests: u64,
-    /// The HTTP requests, if there were any. Hosts up to Weft 0.4 do not report them.
+    /// The HTTP requests, if there were any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<RequestsSample>,
     /// Median duration; null if none was measured.

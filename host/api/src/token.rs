@@ -19,7 +19,7 @@ pub struct Token {
     /// The sender that created the token.
     pub by: String,
     /// The member of the lattice that created the token, directly or with another token. Null if the creator proved no
-    /// NATS credentials, and for tokens of Weft 0.3 and older.
+    /// NATS credentials, and for tokens that Weft 0.3 or older has stored.
     #[serde(default)]
     pub member: Option<String>,
     /// Public key of that member's credentials.
@@ -35,7 +35,7 @@ pub struct Token {
 /// All named tokens.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Tokens {
-    /// Whether the tokens name their members. Hosts of Weft 0.3 and older leave the members out.
+    /// Always true, because the tokens name their members.
     #[serde(default)]
     pub has_members: bool,
     /// Index of the control store that the list refers to.

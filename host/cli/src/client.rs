@@ -5,5 +5,4 @@ pub(crate) mod applied;
 pub(crate) mod lattice;
 pub(crate) mod lattice_args;
 pub(crate) mod member;
-pub(crate) mod problems;
 mod tcp;

@@ -217,7 +217,7 @@ enum Command {
     /// Load an app into an interpreter. Only the build script of the Python SDK runs this command.
     #[command(hide = true)]
     Preinitialize(preinitialize::Preinitialize),
-    /// Print the types of a WIT world. Only the build script of the Python SDK runs this command.
+    /// Print the types of a WIT world. Only the build scripts of the SDKs run this command.
     #[command(hide = true)]
     ResolveWorld(resolve_world::ResolveWorld),
     /// Compile stdin to machine code. Only `weft` itself runs this command.

@@ -1,7 +1,7 @@
 //! Carries the trace of a change from its commit to the reconciler of each host.
 //!
 //! The trace context is appended to the sender of the transaction. The control store delivers the sender with each
-//! commit, in all versions, and nothing else reads it. No record changes, and older hosts ignore the context.
+//! commit, and nothing else reads it, so no record changes.
 
 use futures::FutureExt as _;
 use weft_lattice::control::{ControlStore, Index, Transaction};

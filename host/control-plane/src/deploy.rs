@@ -65,7 +65,6 @@ use weft_observability::{HostMetrics, step};
 use weft_runtime::artifact::Components;
 
 pub use self::abandoned::address_digest;
-use self::context::require;
 pub use self::context::{Clients, Context};
 pub use self::outcome::DeployError;
 pub use self::outcome::{DeployOptions, Deployed, Planned};

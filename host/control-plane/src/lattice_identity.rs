@@ -54,19 +54,7 @@ impl LatticeIdentity {
 
     /// Whether this host's data folder may be a copy, and a leader will soon decide which lattice it belongs to.
     pub fn is_settling(&self) -> bool {
-        self.provenance.may_be_copy() && !self.stands_alone()
-    }
-
-    /// Whether this host's data folder may be a copy, and the leader may run Weft 0.3, which never decides that. The host
-    /// then shares no origin of backups with other hosts.
-    fn stands_alone(&self) -> bool {
-        let has_released_controller = |mesh: &Arc<Mesh>| {
-            mesh.members().iter().any(|member| {
-                let details = &member.details;
-                member.is_available() && details.is_member && details.mount_id.is_empty()
-            })
-        };
-        self.provenance.may_be_copy() && self.mesh.as_ref().is_some_and(has_released_controller)
+        self.provenance.may_be_copy()
     }
 
     /// The origins of this lattice's backups, once this host knows them.
@@ -75,20 +63,11 @@ impl LatticeIdentity {
         let record = self.record();
         let ended = record.ended_series.iter();
         Some(Origins {
-            present: if self.stands_alone() {
-                self.private_id(&id)
-            } else {
-                series_origin(&id, record.series)
-            },
+            present: series_origin(&id, record.series),
             ended: ended
                 .map(|ended| (series_origin(&id, ended.series), ended.at))
                 .collect(),
         })
-    }
-
-    /// An id that only this host derives from `id`.
-    fn private_id(&self, id: &str) -> String {
-        nine_digits(&format!("{id} {}", self.provenance.mount_id()))
     }
 
     /// The origins that this lattice's backups may have had before an upgrade, or before its control store was replaced on
@@ -144,7 +123,7 @@ impl HostLattice for LatticeIdentity {
         }
         let id = self.id_of(&origin.store, self.salt());
         match self.provenance.get() {
-            Provenance::Copied => self.stands_alone().then(|| self.private_id(&id)),
+            Provenance::Copied => None,
             _ => Some(id),
         }
     }

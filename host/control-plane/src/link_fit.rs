@@ -144,7 +144,7 @@ impl Descriptions {
         all
     }
 
-    /// Loads the components that no host has described, for example because they run on older hosts.
+    /// Loads the components that no host has described.
     pub(crate) async fn load_missing(&mut self, components: &Components) {
         for (digest, description) in &mut self.0 {
             if description.is_none()

@@ -20,7 +20,6 @@ pub mod continuation;
 mod control_store;
 mod controllers;
 mod copies;
-mod departures;
 mod details;
 pub(crate) mod earlier;
 mod expiries;
@@ -41,6 +40,7 @@ pub mod service;
 mod settings;
 mod stand_in;
 mod stopping;
+mod versions;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +75,6 @@ pub use self::control_store::{OwnRecords, TakeOverError};
 use self::control_store::{Records, RecordsState};
 use self::controllers::Controllers;
 pub use self::controllers::silence;
-use self::departures::Departures;
 pub use self::details::{Details, UnrecordedStore};
 pub use self::earlier::EarlierSnapshots;
 pub use self::expiries::Expiries;
@@ -146,7 +145,6 @@ struct Roster {
     was_first: AtomicBool,
     losses: Mutex<Losses>,
     evicted: Mutex<BTreeSet<String>>,
-    departures: Mutex<Departures>,
     /// The mount ids of present and former members.
     mount_ids: Mutex<BTreeSet<String>>,
 }
@@ -189,6 +187,8 @@ struct Faults {
     unstarted: FirstSeen<ProviderName>,
     /// Providers whose home is unavailable.
     unreachable_homes: FirstSeen<(ProviderName, HostName)>,
+    /// Hosts whose version is too old, each with its message.
+    unsupported: FirstSeen<(String, String)>,
     /// When a message to another controller was last too large, its length, and the limit.
     oversized: ArcSwapOption<(tokio::time::Instant, usize, usize)>,
 }
@@ -322,7 +322,10 @@ impl Mesh {
         let mut members = Vec::clone(&self.members());
         members.retain(|member| {
             // An empty HTTP address means that the member's details have not arrived yet.
-            member.is_available() && member.details.refuses.is_none() && !member.details.http.is_empty()
+            member.is_available()
+                && member.details.refuses.is_none()
+                && !member.details.http.is_empty()
+                && member.unsupported().is_none()
         });
 
         // If a restarted host is listed twice, the live run sorts last and replaces the other run in the map.
@@ -507,8 +510,7 @@ impl Mesh {
         let mut controllers = members
             .iter()
             .filter(|member| member.host.controller && member.standing != Standing::Leaving);
-        let has_store = |member: &Member| member.details.is_member || member.details.level == 0;
-        if controllers.clone().any(has_store) {
+        if controllers.clone().any(|member| member.details.is_member) {
             return self.records().records_fault();
         }
 
@@ -533,25 +535,6 @@ impl Mesh {
         }
     }
 
-    /// Describes a conflict with another live host that has this host's name. A conflict lasts only if one of the
-    /// processes runs an older version, because a newer version stops itself.
-    fn name_conflict(&self, joined: &Joined) -> Option<String> {
-        if joined.since.elapsed() < SETTLED_AFTER {
-            return None;
-        }
-        let members = self.roster.members.load();
-        let other = members.iter().find(|member| {
-            member.host.name == self.name.as_str()
-                && member.host.address != joined.address
-                && member.standing == Standing::Alive
-        })?;
-        Some(format!(
-            "another host is called {} too (lattice address {}, serving {}), so actors placed on that name run on both \
-             hosts; stop one of them, and start it with a separate data folder and a different --name",
-            self.name, other.host.address, other.details.http
-        ))
-    }
-
     /// Returns the actors that run nowhere because all hosts of their placement are unavailable, each with the Unix
     /// time in seconds at which that was first seen. Empty while this host cannot trust its member list.
     pub(crate) fn unplaced(
@@ -571,9 +554,7 @@ impl Mesh {
     /// Describes why this host is not a fully working member of the lattice, if it is not.
     pub fn fault(&self) -> Option<String> {
         match self.joined.load_full() {
-            Some(joined) if joined.is_connected() => {
-                self.name_conflict(&joined).or_else(|| self.control_fault())
-            }
+            Some(joined) if joined.is_connected() => self.control_fault(),
             Some(joined) => {
                 let cause = self
                     .expiries

@@ -296,9 +296,6 @@ impl Reconciler {
             found.push(Condition::of_object(ConditionKind::Record, key, reason.clone()));
         }
 
-        if let Some(mesh) = &self.parts.mesh {
-            mesh.follow_departures(&desired);
-        }
         self.stores.check_custody(&desired, &*self.source());
         self.actors.follow_rollouts(&applied, &desired);
         self.secrets

@@ -42,8 +42,13 @@ use crate::digest::Digest;
 use crate::engine::EngineError;
 use crate::settings::artifact_len_max;
 
-/// The most modules and components within a component. The time and the memory for checking them grow with the square of their number.
-pub const PARTS_MAX: usize = 3_000;
+/// The most modules and components within a component. wasmtime accepts 1,000, and the rewrite adds some.
+pub const PARTS_MAX: usize = 900;
+
+/// Converts wasmparser's offsets to indices. They fit, because the parsed bytes are in memory.
+pub(crate) fn indices(offsets: std::ops::Range<u64>) -> std::ops::Range<usize> {
+    offsets.start as usize..offsets.end as usize
+}
 
 /// Why a component cannot run on this host. Each message names the file and a remedy.
 #[derive(Debug, thiserror::Error)]
@@ -262,7 +267,7 @@ impl ComponentBytes {
             ComponentError::Invalid {
                 path,
                 reason,
-                offset: error.offset(),
+                offset: error.offset() as usize,
             }
         })
     }

@@ -58,8 +58,8 @@ pub(crate) const REWRITE_VERSION: u32 = 5;
 pub(crate) const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.
 pub const TABLE_ELEMENTS_MAX: usize = 40_000;
-/// The number of unused slots that stay warm. wasmtime 48 cannot release them, so this bounds the memory of an idle
-/// host. Each slot holds up to [`KEEP_RESIDENT_MEMORY`], and a typical actor dirties about 70 KiB.
+/// The number of unused slots that stay warm. This bounds the memory of an idle host.
+/// Each slot holds up to [`KEEP_RESIDENT_MEMORY`], and a typical actor dirties about 70 KiB.
 pub const WARM_SLOTS_MAX: u32 = 512;
 /// Bytes of a memory that are reset by overwriting instead of unmapping. A simple request dirties fewer bytes.
 const KEEP_RESIDENT_MEMORY: usize = 128 << 10;
@@ -310,11 +310,22 @@ impl Engine {
         }
     }
 
+    /// Returns the memory that unused slots keep to the kernel, and returns its size in bytes. Those slots are unavailable meanwhile.
+    pub fn release_idle_memory(&self) -> usize {
+        self.pools().map(|pool| pool.release_idle_pool_memory()).sum()
+    }
+
+    /// wasmtime's engines for both ABIs, including those that a larger pool has replaced.
+    fn pools(&self) -> impl Iterator<Item = wasmtime::Engine> {
+        let both = [self].into_iter().chain(self.for_async.get().map(Arc::as_ref));
+        both.flat_map(|engine| [engine.wasmtime()].into_iter().chain(engine.replaced()))
+    }
+
     /// Returns the combined usage of all pools.
     pub fn usage(&self) -> PoolUsage {
-        let both = [self].into_iter().chain(self.for_async.get().map(Arc::as_ref));
-        let engines = both.flat_map(|engine| [engine.wasmtime()].into_iter().chain(engine.replaced()));
-        let pools = engines.filter_map(|engine| engine.pooling_allocator_metrics());
+        let pools = self
+            .pools()
+            .filter_map(|engine| engine.pooling_allocator_metrics());
         let all = pools.fold(PoolUsage::default(), |sum, pool| PoolUsage {
             live: sum.live + pool.component_instances(),
             warm_memories: sum.warm_memories + u64::from(pool.unused_warm_memories()),

@@ -24,7 +24,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weft_api::Certificates;
-use weft_compose::release::Feature;
 use weft_control_plane::desired::Desired;
 use weft_control_plane::leader::Leader;
 use weft_control_plane::secret::Vault;
@@ -102,19 +101,8 @@ impl AutomaticHttps {
             now: seconds_now(),
             lattice: self.leader.lattice.id(),
             listeners: self.tls_names().into_values().flatten().collect(),
-            outdated_host: self.outdated_host(),
         };
         Plan::of(desired, &surroundings)
-    }
-
-    /// A message that names a host which cannot answer challenges, if there is one.
-    fn outdated_host(&self) -> Option<String> {
-        self.leader
-            .mesh
-            .as_ref()?
-            .require(Feature::AutomaticHttps)
-            .err()
-            .map(|older| older.to_string())
     }
 
     /// The names that each host has from `--tls`, or `None` for a host that does not listen for HTTPS.

@@ -25,8 +25,6 @@ pub(crate) struct Surroundings {
     pub(crate) lattice: Option<String>,
     /// For each host that listens for HTTPS, the names that it has from `--tls`.
     pub(crate) listeners: Vec<Vec<String>>,
-    /// A message that names a host which cannot answer challenges.
-    pub(crate) outdated_host: Option<String>,
 }
 
 /// Whether one of the names and wildcards `in_files` fits `name`.
@@ -57,9 +55,7 @@ impl Surroundings {
         }
 
         let no_listener = || "no host listens for HTTPS: start the hosts with --https 0.0.0.0:443".to_owned();
-        self.outdated_host
-            .clone()
-            .or_else(|| self.listeners.is_empty().then(no_listener))
+        self.listeners.is_empty().then(no_listener)
     }
 }
 

@@ -57,10 +57,8 @@ impl AutomaticHttps {
         });
         self.rules.automatic.store(automatic.map(Arc::new));
 
-        // A leader of an older version reports nothing.
-        let reports_plan = || self.leader.leads() || self.outdated_host().is_some();
         let mut conditions = self.serve_certificates(&mut served, &desired, &names);
-        if plan::enabled(&desired).is_some() && reports_plan() {
+        if plan::enabled(&desired).is_some() && self.leader.leads() {
             conditions.extend(self.plan(&desired).conditions());
         }
         self.report_conditions(conditions);

@@ -23,11 +23,8 @@ impl AutomaticHttps {
     /// Creates or confirms the account, which accepts the authority's terms, and lets this lattice order certificates.
     ///
     /// # Errors
-    /// Fails if a host is too old, the host has no root key, or the authority refuses the account.
+    /// Fails if the host has no root key, or the authority refuses the account.
     pub async fn enable(&self, request: &EnableHttps, by: &str) -> Result<Deployed> {
-        if let Some(message) = self.outdated_host() {
-            return Err(Error::Refused(message));
-        }
         let lattice = self
             .leader
             .lattice

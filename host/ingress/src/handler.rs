@@ -525,11 +525,7 @@ fn consistency_of(
             .as_ref()
             .is_some_and(|web| web.record.options.push.is_some());
         let only_reads = matches!(head.method, Method::GET | Method::HEAD) && !may_be_held;
-        // An older host that has joined since the deploy reports no positions of its writes.
-        Consistency::new(
-            only_reads && !state.older_hosts.are_known(),
-            position::of_request(&head.headers),
-        )
+        Consistency::new(only_reads, position::of_request(&head.headers))
     })
 }
 

@@ -8,7 +8,7 @@ pub trait HostLattice: Send + Sync {
     /// The id of the lattice, once this host knows it.
     fn id(&self) -> Option<String>;
 
-    /// The id that this lattice had while its leader ran Weft 0.3, if the upgrade has changed the id.
+    /// The id under which queues and backups of Weft 0.3 name this lattice, if the upgrade has changed the id.
     fn id_before_upgrade(&self) -> Option<String>;
 
     /// Whether this lattice runs in a copy of the data folders of the lattice with the id `id`.

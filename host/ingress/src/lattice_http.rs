@@ -231,7 +231,7 @@ impl ResponseStream {
         let writer = writer.ok_or_else(|| Failure::started(FailureKind::Unavailable, detail))?;
         Ok(async move {
             send_body(writer, body).await;
-            // Hosts up to 0.3 end their direction when they have read the body, and discard its rest if this end falls silent before.
+            // The caller ends its direction when it has read the body, and this end stays open until then.
             if let Some(unused) = unused {
                 unused.wait_for_end().await;
             }

@@ -157,7 +157,7 @@ pub(crate) struct Revocation {
     pub(crate) name: String,
     pub(crate) role: Role,
     pub(crate) invitation: String,
-    /// The region of a machine. Weft 0.5 leaves it out.
+    /// The region of a machine. A roster of Weft 0.5 lacks it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) region: Option<String>,
     /// Whether the leader has evicted a temporary host for its absence, as opposed to a person.
@@ -194,7 +194,7 @@ pub(crate) struct Roster {
     pub(crate) recovered_version: u64,
     /// Logins that were issued until this time are revoked, because an export does not know all of them.
     pub(crate) restored_at: Option<u64>,
-    /// The setting of `weft lattice backup`. A leader of Weft 0.5 drops it.
+    /// The setting of `weft lattice backup`. A roster of Weft 0.5 lacks it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) backup: Option<BackupSetting>,
 }

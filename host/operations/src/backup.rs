@@ -64,7 +64,7 @@ use crate::copy::keys::Scope;
 
 /// The name of a store's copy within a staging folder.
 const STAGED: &str = "data";
-/// How long a restore waits until the leader has recorded the new epoch. A leader that runs Weft 0.3 never does.
+/// How long a restore waits until the leader has recorded the new epoch.
 const RECORD_WAIT: Duration = Duration::from_secs(5);
 /// How long a backup waits for this host to learn the origins of its lattice.
 const ORIGINS_WAIT: Duration = Duration::from_secs(5);
@@ -461,7 +461,7 @@ impl Backups {
         })
     }
 
-    /// The name by which a host of any version finds the scheduled `backup`. Weft 0.3 knows no short names.
+    /// The name of the scheduled `backup` with its origin.
     pub async fn full_name(&self, record: &ProviderRecord, backup: &str) -> Option<String> {
         let (store, _) = self.blob_store(record).ok()?;
         Some(self.find(&*store, &record.name, backup).await.ok()?.to_string())

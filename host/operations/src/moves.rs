@@ -211,7 +211,7 @@ impl Mover {
         let paused_since = pass.paused_since.unwrap_or_else(Instant::now);
         pass.paused_since = record.step.pauses_writes().then_some(paused_since);
 
-        // A former leader of an older version can start a move beside a rollout.
+        // A stored move that an earlier release has begun may run beside a rollout.
         let (_, rollout) = self.rollout_of::<DriveError>(&name.app_name()).await?;
         let beside_rollout = rollout.map(|revision| {
             format!("revision {revision} is being rolled out, which would undo the move: try again after the rollout")

@@ -14,7 +14,7 @@ use wasm_wave::value::{Value, resolve_wit_func_type};
 use wasm_wave::wasm::WasmFunc as _;
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::decoding::{DecodedWasm, decode};
-use wit_parser::{Function, InterfaceId, Resolve, WorldKey};
+use wit_parser::{Function, InterfaceId, Resolve, WorldId, WorldKey};
 
 use crate::app::provider_world::ProviderWorld;
 
@@ -114,6 +114,8 @@ impl Interfaces {
 
     /// Generates the component that returns the answers in `file`. An error message begins with a line number.
     pub fn component(mut self, file: &str) -> Result<Vec<u8>, FakeError> {
+        let world = self.add_world().map_err(FakeError::Interfaces)?;
+
         let mut exports = Vec::new();
         for (interface, id) in &self.ids {
             let functions = self.resolve.interfaces[*id].functions.values();
@@ -134,14 +136,17 @@ impl Interfaces {
                     .map_err(|reason| FakeError::Line { line: at + 1, reason })?;
             }
         }
-        let module = code::module(&self.resolve, &exports);
-        self.wrap(module).map_err(|why| FakeError::Line {
-            line: 1,
-            reason: format!("failed to build a component from this fake: {why}"),
-        })
+        let module = code::module(&self.resolve, world, &exports).map_err(text);
+        module
+            .and_then(|module| self.wrap(world, module))
+            .map_err(|why| FakeError::Line {
+                line: 1,
+                reason: format!("failed to build a component from this fake: {why}"),
+            })
     }
 
-    fn wrap(&mut self, mut module: Vec<u8>) -> Result<Vec<u8>, String> {
+    /// Adds the world that exports all interfaces.
+    fn add_world(&mut self) -> Result<WorldId, String> {
         // `%` escapes names that may be WIT keywords.
         let exports: String = self
             .ids
@@ -155,8 +160,12 @@ impl Interfaces {
                 &format!("package weft:fake; world fake {{ {exports} }}"),
             )
             .map_err(text)?;
-        let world = self.resolve.select_world(&[package], None).map_err(text)?;
-        embed_component_metadata(&mut module, &self.resolve, world, StringEncoding::UTF8).map_err(text)?;
+        self.resolve.select_world(&[package], None).map_err(text)
+    }
+
+    fn wrap(&self, world: WorldId, mut module: Vec<u8>) -> Result<Vec<u8>, String> {
+        embed_component_metadata(&mut module, &self.resolve, world, StringEncoding::UTF8, false)
+            .map_err(text)?;
         ComponentEncoder::default()
             .validate(true)
             .module(&module)

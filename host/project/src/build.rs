@@ -268,7 +268,7 @@ fn inputs_digest(project: &Project, target: &Target<'_>, files: &Files) -> Diges
         text += &format!("{:?}", folder.canonicalize().ok());
     }
     for (file, digest) in files {
-        text += &format!("{:?}{digest}", file.strip_prefix(&folder).unwrap_or(file));
+        text += &format!("{:?}{digest}", file.trim_prefix(&folder));
     }
     Digest::of(text.as_bytes())
 }

@@ -141,7 +141,9 @@ fn component(module: &[u8], worlds: &Worlds) -> Result<Vec<u8>, String> {
         let is_debug =
             matches!(&payload, Payload::CustomSection(section) if section.name().starts_with(".debug_"));
         let section = payload.as_section().filter(|_| !is_debug);
-        if let Some((id, data)) = section.and_then(|(id, range)| Some((id, module.get(range)?))) {
+        if let Some((id, data)) =
+            section.and_then(|(id, range)| Some((id, module.get(range.start as usize..range.end as usize)?)))
+        {
             stripped.section(&RawSection { id, data });
         }
     }
@@ -152,6 +154,7 @@ fn component(module: &[u8], worlds: &Worlds) -> Result<Vec<u8>, String> {
         &worlds.resolve,
         worlds.with_sdk,
         StringEncoding::UTF8,
+        false,
     )
     .map_err(text)?;
 
@@ -163,6 +166,6 @@ fn component(module: &[u8], worlds: &Worlds) -> Result<Vec<u8>, String> {
                 WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER,
             )
         })
-        .and_then(|mut encoder| encoder.encode())
+        .and_then(|encoder| encoder.encode())
         .map_err(|error| text(error.root_cause()))
 }

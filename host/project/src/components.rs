@@ -33,7 +33,7 @@ impl Components {
         }
         let version = FileVersion::of(file).filter(FileVersion::is_settled);
 
-        let key = file.strip_prefix(".").unwrap_or(file);
+        let key = file.trim_prefix(".");
         let component = match self.files.remove(key) {
             Some((known, component)) if Some(known) == version => component,
             _ => Arc::new(read(file)?),

@@ -47,7 +47,7 @@ pub(crate) fn of(project: &Project, output: &Path) -> Option<BTreeSet<PathBuf>> 
             inputs.insert(path);
         }
     }
-    let in_project = |path: PathBuf| project.path(path.strip_prefix(&folder).unwrap_or(&path));
+    let in_project = |path: PathBuf| project.path(path.trim_prefix(&folder));
     Some(inputs.into_iter().map(in_project).collect())
 }
 

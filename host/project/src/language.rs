@@ -279,6 +279,10 @@ impl Language {
                     "Rust is missing: install it with `curl -sSf https://sh.rustup.rs | sh`",
                 ),
                 (
+                    r#"test "$(${RUSTC:-rustc} --version | cut -d. -f2)" -ge 100"#,
+                    "Rust is older than 1.100: update it with `rustup update`",
+                ),
+                (
                     "cc --version",
                     "a linker is missing: install one, on Debian with `apt-get install gcc`",
                 ),

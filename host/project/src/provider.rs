@@ -347,15 +347,15 @@ fn run(project: &Project, language: Language, tool: &mut Command) -> Result<Stri
     let ran = tool.stderr(Stdio::inherit()).output();
     let program = Path::new(tool.get_program());
     match ran {
-        Ok(ran) if ran.status.success() => Ok(String::from_utf8_lossy(&ran.stdout).into_owned()),
+        Ok(ran) if ran.status.success() => Ok(String::from_utf8_lossy_owned(ran.stdout)),
+        _ if let Some(remedy) = language.missing_tool(&folder) => {
+            Err(Failure::text(Exit::Environment, remedy))
+        }
         Ok(ran) => Err(Failure::text(
             Exit::Failed,
             format!("{} failed ({})", program.display(), ran.status),
         )),
-        Err(error) => Err(match language.missing_tool(&folder) {
-            Some(remedy) => Failure::text(Exit::Environment, remedy),
-            None => Failure::io("run", program)(error),
-        }),
+        Err(error) => Err(Failure::io("run", program)(error)),
     }
 }
 

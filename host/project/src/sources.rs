@@ -103,7 +103,7 @@ impl<'p> Scanner<'p> {
 
             // Skip missing and unreadable files, because the build will report them.
             for entry in walk.build().flatten() {
-                let path = entry.path().strip_prefix(".").unwrap_or(entry.path());
+                let path = entry.path().trim_prefix(".");
                 files.extend(self.digest(path).map(|digest| (path.to_owned(), digest)));
                 if files.len() > FILES_MAX {
                     let text = format!(

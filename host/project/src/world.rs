@@ -18,7 +18,7 @@ use wit_parser::{
 /// # Errors
 /// If no component can have the world's type.
 pub fn describe(resolve: &Resolve, world: WorldId) -> anyhow::Result<Json> {
-    let encoded = wit_component::metadata::encode(resolve, world, StringEncoding::UTF8, None)?;
+    let encoded = wit_component::metadata::encode(resolve, world, StringEncoding::UTF8, None, false)?;
 
     let mut table = Table {
         resolve,

@@ -49,7 +49,6 @@ use weft_compose::capability::{ACTOR, LATTICE, STANDBY_PREFIX, is_single_host};
 use weft_compose::record::ProviderRecord;
 use weft_compose::secret::Template;
 use weft_compose::{Capability, ProviderName, SecretSource};
-pub use weft_nats::OlderHosts;
 use weft_nats::{JetStreamMessaging, NatsBlobStore, NatsKeyValue, NatsMessaging};
 use weft_postgres::PostgresSql;
 use weft_redb::RedbKeyValue;
@@ -94,8 +93,6 @@ pub struct InvalidOptions(String);
 /// The facts about this host's lattice that backends depend on. The default stands for a host without a lattice.
 #[derive(Clone, Default)]
 pub struct LatticeContext {
-    /// Tells whether hosts of released versions may use the same servers.
-    pub older_hosts: OlderHosts,
     /// The NATS servers of the lattice.
     pub servers: Option<Arc<LatticeServers>>,
     /// The actors of this host, for the backend `actor`. A host without a lattice has them too.

@@ -26,7 +26,6 @@ pub(super) fn options(record: &ProviderRecord, lattice: &LatticeContext) -> Resu
         });
     }
     let mut options = NatsOptions::new("");
-    options.older_hosts = lattice.older_hosts.clone();
     options.urls = url(record)?.split_whitespace().map(str::to_owned).collect();
     options.auth = match ["creds", "nkey", "token"].map(|key| text(record, key)) {
         [None, None, None] => Auth::Address,

@@ -558,16 +558,6 @@ impl Components {
         Some(evicted)
     }
 
-    /// Unloads all components. Each is loaded again at its next call. The pool releases the memory that it keeps for a
-    /// component when the last reference to the component and its last instance are dropped.
-    pub fn release(&self) -> Vec<Arc<LoadedComponent>> {
-        self.loader.cache().release_templates();
-        let all = self.all_loaded();
-        all.iter()
-            .filter_map(|component| self.evict(component, Eviction::Memory))
-            .collect()
-    }
-
     /// Returns the loaded components, and removes all other entries from the list.
     fn all_loaded(&self) -> Vec<Arc<LazyComponent>> {
         let mut all = self.loaded.lock();

@@ -15,6 +15,7 @@ pub(crate) mod http_client;
 mod jobs;
 pub mod key_value;
 pub mod lattice;
+mod lenient_http;
 pub mod logging;
 pub mod messaging;
 pub mod operation;
@@ -33,6 +34,7 @@ mod waits;
 mod without_context;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use wasmtime::component::{HasData, Linker, Resource, ResourceTable, types};
 use wasmtime_wasi::p2::bindings::io;
@@ -65,6 +67,7 @@ pub fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<InstanceStat
     directories::add_to_linker(&mut linker)?;
     without_context::add_to_linker(&mut linker)?;
     request_parts::add_to_linker(&mut linker)?;
+    lenient_http::add_to_linker(&mut linker)?;
     waits::add_to_linker(&mut linker)?;
     linker.allow_shadowing(false);
     Ok(linker)
@@ -171,7 +174,11 @@ impl io::error::HostError for Errors<'_> {
     fn to_debug_string(&mut self, error: Resource<wasmtime::Error>) -> wasmtime::Result<String> {
         use wasmtime_wasi_http::Error::{Connect, Hyper, Tls};
         let error = self.0.get(&error)?;
-        Ok(match error.downcast_ref::<wasmtime_wasi_http::Error>() {
+        // The error of a body is shared with its trailers.
+        let shared = error
+            .downcast_ref::<Arc<wasmtime_wasi_http::Error>>()
+            .map(Arc::as_ref);
+        Ok(match shared.or_else(|| error.downcast_ref()) {
             Some(Hyper(_) | Connect(_) | Tls(_)) => "the connection failed".to_owned(),
             _ => error.to_string(),
         })

@@ -1,9 +1,9 @@
 //! Returns memory to the kernel after a load peak, and drops instances and connections that were idle for too long.
 //!
 //! Freed memory is not returned automatically. mimalloc returns a thread's freed memory only when that thread allocates
-//! again, and wasmtime 48 keeps the pages of a used slot until the last component that used the slot is dropped.
+//! again, and wasmtime keeps the pages of a used slot for the next instance.
 //! [`MemoryReclaimer`] therefore wakes every thread once per round, so that the thread returns its free pages in
-//! [`on_thread_park`]. It also unloads components if unused slots hold too much memory.
+//! [`on_thread_park`]. It also releases the memory of unused slots if they hold too much.
 //!
 //! The same loop watches the memory limits, which can change at run time (see [`guests`]). [`sweep_idle`] drops idle
 //! instances and connections. This module must not know which actors run.
@@ -23,7 +23,6 @@ use weft_engine::memory::guests;
 
 use crate::artifact::Components;
 use crate::instance::idle;
-use crate::loader::LoadedComponent;
 use crate::snapshot::Snapshot;
 
 /// How often instances that were idle for too long are dropped.
@@ -33,7 +32,7 @@ const SAMPLE: Duration = Duration::from_secs(1);
 /// Samples in a round: free memory is returned every five seconds. A round costs a thread some microseconds, and each
 /// returned page of 4 KiB that is needed again costs a page fault.
 const ROUND: usize = 5;
-/// The most bytes that the memories of unused slots may hold before components are unloaded. The warm slots hold this
+/// The most bytes that the memories of unused slots may hold before they are released. The warm slots hold this
 /// much if each served a typical actor, which dirties about 70 KiB.
 const UNUSED_BYTES_MAX: u64 = WARM_SLOTS_MAX as u64 * (70 << 10);
 
@@ -68,17 +67,9 @@ impl MemoryReclaimer {
         every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
         let mut recent = Recent::default();
-        let mut released = Vec::new();
         while stop.run_until_cancelled(every.tick()).await.is_some() {
-            // Components are dropped one sample after their release, when most of their instances have ended. Dropping
-            // the last reference unmaps each unused slot in 1 to 2 microseconds, which must not delay a serving thread.
-            if !released.is_empty() {
-                let released: Vec<Arc<LoadedComponent>> = std::mem::take(&mut released);
-                tasks.spawn_blocking(move || drop(released));
-            }
-
             if self.guests.update_pressure() {
-                released = self.components.release();
+                self.release_slots(&tasks);
             }
 
             let pool = self.components.engine().usage();
@@ -91,16 +82,20 @@ impl MemoryReclaimer {
                 bytes: pool.warm_bytes,
             };
             if recent.are_too_many(unused) {
-                released.extend(self.components.release());
-                tracing::debug!(
-                    components = released.len(),
-                    ?unused,
-                    "unloaded components to free the memory held by their unused instance slots"
-                );
+                self.release_slots(&tasks);
             }
 
             self.wake(&tasks);
         }
+    }
+
+    /// Releases the memory of unused slots. That takes a system call for each slot, which must not delay a serving thread.
+    fn release_slots(&self, tasks: &TaskTracker) {
+        let engine = self.components.engine().clone();
+        tasks.spawn_blocking(move || {
+            let bytes = engine.release_idle_memory();
+            tracing::debug!(bytes, "released the memory of unused instance slots");
+        });
     }
 
     /// Starts a new round and wakes the worker threads, so that each returns its free memory when it parks again.

@@ -17,7 +17,7 @@
 //! 1. It rejects an instance whose memory has grown beyond the [large reserve](LARGE_RESERVE_LEN), that has thrown an exception, or whose event
 //!    loop still contains a task, a stream or a future.
 //! 2. It calls the added function. While the argument is lowered, the host overwrites the dirty pages from the image
-//!    (see [`image`]) and replaces every handle table with a new table.
+//!    (see [`image`]) and replaces the handle tables (see [`handles`]).
 //! 3. The added function runs, and resets the globals and the memory size that the guest sees.
 //!
 //! A composed component has one more such function for each inner component with a memory. These functions are called first,
@@ -31,7 +31,7 @@
 //!
 //! This module uses `wasmtime::component::__internal`, which exists for wasmtime's own macros and can change in any
 //! release. wasmtime's version is pinned for that reason. An upgrade that compiles can still break isolation, so
-//! recheck the two `unsafe impl`s below, and these assumptions:
+//! follow the checklist in the ADR. It includes the two `unsafe impl`s below, and these assumptions:
 //!
 //! - The steps above cover all state of an instance that a guest can change. Look for new fields in wasmtime's
 //!   per-instance and per-store state. A component with a new instruction or built-in is not restored until that item
@@ -39,7 +39,7 @@
 //! - The heap of exceptions is empty until the first exception is thrown.
 //! - `instance_states` reaches every handle table, and a default table numbers its handles like the table of a new
 //!   instance.
-//! - The store keeps counting the handles of a table that was replaced, which [`count_handles`] relies on.
+//! - Compiled code reaches a handle table only through the pointer that an insertion publishes.
 //! - Every task, stream, future and pending host call has an entry in the store's `concurrent_resource_table`.
 //! - A linear memory is a private mapping that never moves, and only the thread that polls an invocation writes to it
 //!   (see [`image`] and [`faults`]).
@@ -48,6 +48,7 @@
 //! new kind of state.
 
 pub(crate) mod faults;
+mod handles;
 pub(crate) mod image;
 
 use std::mem::MaybeUninit;
@@ -56,10 +57,10 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use faults::InvocationThread;
+use handles::HandleTables;
 use image::{DirtyPages, Image};
 use parking_lot::Mutex;
 use wasmtime::Store;
-use wasmtime::component::__internal::wasmtime_environ::component::TypeResourceTableIndex;
 use wasmtime::component::__internal::{CanonicalAbiInfo, InstanceType, InterfaceType, LowerContext};
 use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lower, TypedFunc};
 use weft_engine::component::rewrite::{EXPORT_PREFIX, EXPORT_WITHOUT_MEMORY, PAGE_LEN, PART_INFIX};
@@ -75,8 +76,6 @@ const FULL_RESTORES_MAX: u64 = 32;
 /// An instance that outgrows its reserve gets one of this size, as far as its actor's limit allows, and keeps it while invocations need it.
 /// There is only one such size, so that an invocation cannot find out how much memory an earlier one has used.
 const LARGE_RESERVE_LEN: u64 = 8 << 20;
-/// The most handles that an invocation may leave open. Standard libraries keep two for each standard stream.
-const OPEN_HANDLES_MAX: usize = 16;
 /// How often the reset call is polled before it counts as failed. It never waits, but an event loop may yield.
 const POLLS_MAX: usize = 4;
 /// Effectively no epoch deadline. The reset call contains no loop, and it must not yield at an epoch tick.
@@ -155,20 +154,13 @@ struct Shared {
     component: Arc<Restorable>,
     /// The number of reserve pages that the guest must not use, because they exceed the actor's memory limit.
     withheld: u32,
-    /// The number of handles that the reset call itself holds: 1 for its thread in an event loop, otherwise 0.
-    own_handles: usize,
-    /// The most handles that an invocation can have.
-    handles_max: usize,
     progress: Mutex<Progress>,
 }
 
 struct Progress {
     dirty: DirtyPages,
     written_len: usize,
-    /// The number of handles that were dropped with their tables. The store still counts them against its limit.
-    removed_handles: usize,
-    /// The number of handles that the last invocation left open. The next invocation probably leaves as many.
-    open_handles: usize,
+    handles: HandleTables,
     result: Result<(), DiscardReason>,
     /// If this is set, the next call only copies the memory into it.
     copy: Option<MemoryCopy>,
@@ -203,13 +195,10 @@ impl Restorer {
             shared: Arc::new(Shared {
                 component: component.clone(),
                 withheld,
-                own_handles: store.concurrent_resource_table().is_some().into(),
-                handles_max,
                 progress: Mutex::new(Progress {
                     dirty: DirtyPages::default(),
                     written_len: 0,
-                    removed_handles: 0,
-                    open_handles: 0,
+                    handles: HandleTables::new(handles_max, store.concurrent_resource_table().is_some()),
                     result: Ok(()),
                     copy: None,
                 }),
@@ -345,52 +334,11 @@ impl Shared {
         }
         Ok(())
     }
-
-    fn replace_handle_tables<T>(
-        &self,
-        cx: &mut LowerContext<'_, T>,
-        resource: TypeResourceTableIndex,
-        progress: &mut Progress,
-    ) -> Result<(), DiscardReason> {
-        let least = progress.removed_handles + self.own_handles;
-        let counted = count_handles(least, &mut progress.open_handles, |limit| {
-            cx.store.set_max_component_handles(limit);
-            cx.guest_resource_lower_own(resource, 0).is_ok()
-        })?;
-        progress.removed_handles = counted - self.own_handles;
-        cx.store
-            .set_max_component_handles(self.handles_max + progress.removed_handles);
-        // Emptying the tables is not enough, because the order of a table's free list determines the next handle
-        // numbers. A guest could pass data to the next invocation in that order.
-        for (_, instance) in cx.instance_mut().instance_states().0.iter_mut() {
-            std::mem::take(instance.handle_table());
-        }
-        Ok(())
-    }
-}
-
-/// Returns the number of handles that the store counts, which is at least `least`. `open` is a guess of how many more it counts,
-/// and is corrected.
-///
-/// wasmtime does not expose the count, so this function searches for the lowest limit under which `add` can add a handle. The
-/// result includes the handles that it adds. It fails if the invocation left more than [`OPEN_HANDLES_MAX`] handles open.
-fn count_handles(
-    least: usize,
-    open: &mut usize,
-    mut add: impl FnMut(usize) -> bool,
-) -> Result<usize, DiscardReason> {
-    // Each failure allocates an error, so one attempt rules out all counts below the guess.
-    let is_fewer = *open > 0 && add(least + *open);
-    let first = if is_fewer { 1 } else { *open };
-    let found = (first..=OPEN_HANDLES_MAX).find(|open| add(least + open + 1));
-    let found = found.ok_or(DiscardReason::Handles)?;
-    *open = found - usize::from(is_fewer);
-    Ok(least + found + 1)
 }
 
 /// The argument of the added function. Lowering it restores the memory and the handle tables as a side effect.
 ///
-/// Its declared type is an owned handle, which gives [`count_handles`] a resource type to work with. The value that the
+/// Its declared type is an owned handle, which gives [`HandleTables`] a resource type to work with. The value that the
 /// guest receives is not a handle, but the numbers of added and of withheld pages. The function of an inner component declares a `u32`.
 struct Argument {
     shared: Arc<Shared>,
@@ -446,7 +394,7 @@ unsafe impl Lower for Argument {
             let mut progress = shared.progress.lock();
             progress.result = shared.restore_memory(cx, ran_on, &mut progress);
             if let (Ok(()), InterfaceType::Own(resource)) = (progress.result, ty) {
-                progress.result = shared.replace_handle_tables(cx, resource, &mut progress);
+                progress.result = progress.handles.restore(cx, resource)?;
             }
         } else if let Some(copy) = &mut shared.progress.lock().copy {
             *copy = image::copy_of(cx.as_slice_mut());
@@ -470,32 +418,5 @@ unsafe impl Lower for Argument {
         _: usize,
     ) -> wasmtime::Result<()> {
         wasmtime::bail!("a single argument is not passed in memory")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn handles_are_counted_exactly_after_any_guess_and_with_one_failure_after_a_right_guess() {
-        for (open, guess) in
-            (0..=OPEN_HANDLES_MAX + 1).flat_map(|open| (0..=OPEN_HANDLES_MAX).map(move |guess| (open, guess)))
-        {
-            let mut in_store = 100 + open;
-            let mut failures = 0;
-            let mut corrected = guess;
-            let counted = count_handles(100, &mut corrected, |limit| {
-                let has_room = in_store < limit;
-                *(if has_room { &mut in_store } else { &mut failures }) += 1;
-                has_room
-            });
-            if open > OPEN_HANDLES_MAX {
-                assert_eq!(counted, Err(DiscardReason::Handles));
-            } else {
-                assert_eq!((counted, corrected), (Ok(in_store), open), "guessed {guess}");
-                assert!(open != guess || failures <= 1);
-            }
-        }
     }
 }

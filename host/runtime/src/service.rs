@@ -6,6 +6,7 @@
 pub mod shared;
 
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
@@ -16,6 +17,7 @@ use http::uri::{Authority, Scheme};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tokio::sync::{mpsc, oneshot};
+use wasmtime::AsContextMut as _;
 use wasmtime::component::Accessor;
 use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _, p3};
@@ -25,6 +27,7 @@ use crate::instance::{Handler, LiveInstance};
 use crate::invocation::Invocation;
 use crate::record::Record;
 use crate::store::InstanceState;
+use crate::store::requests::SharedRequests;
 
 /// Frames of a body that wait for the client. A small response fits, so that its guest ends without waiting.
 const FRAMES_MAX: usize = 4;
@@ -74,9 +77,11 @@ async fn exchange(
     accessor: &Accessor<InstanceState>,
     handler: Handler,
     call: &Arc<Invocation>,
-    (scheme, request): Request,
+    (scheme, mut request): Request,
     respond: impl FnOnce(Answer) + Send,
 ) -> wasmtime::Result<()> {
+    // wasmtime carries extensions through the guest, but the host's marks on one message do not apply to the next exchange.
+    request.extensions_mut().clear();
     let started = accessor.with(|mut store| {
         let host = request
             .headers()
@@ -89,11 +94,8 @@ async fn exchange(
         let request = http.table.push(request)?;
 
         let started = handler.start_call_concurrent(&mut store, (request,))?;
-        let state = store.data_mut();
-        if !Arc::ptr_eq(state.call(), call) {
-            // wasmtime reuses the IDs of finished tasks, so remove any stale entry.
-            state.requests.retain(|(task, _)| *task != started.task());
-            state.requests.push((started.task(), call.clone()));
+        if !Arc::ptr_eq(store.data_mut().call(), call) {
+            SharedRequests::begin(store.as_context_mut(), started.group(), call);
         }
         wasmtime::Result::<_>::Ok(started)
     })?;
@@ -113,10 +115,12 @@ async fn exchange(
             was_sent.await.map_err(|_| Error::ConnectionTerminated)
         })
     })?;
-    let (head, mut body) = response.into_parts();
+    let (mut head, mut body) = response.into_parts();
+    head.extensions.clear();
 
     let (frames, received) = mpsc::channel(FRAMES_MAX);
-    let mut unfinished = FailOnDrop(Some(call));
+    // A guest that ends in the middle of the response has failed.
+    let unfinished = DropGuard::new(call, |call| call.fail());
     let len = Arc::<OnceLock<u64>>::default();
     let transferred = Transferred {
         frames: Some(received),
@@ -154,19 +158,8 @@ async fn exchange(
         }
     }
 
-    unfinished.0 = None;
+    DropGuard::dismiss(unfinished);
     Ok(())
-}
-
-/// Marks a call whose guest ends in the middle of the response.
-struct FailOnDrop<'a>(Option<&'a Invocation>);
-
-impl Drop for FailOnDrop<'_> {
-    fn drop(&mut self) {
-        if let Some(call) = self.0 {
-            call.fail();
-        }
-    }
 }
 
 /// A frame, or the end of a body.

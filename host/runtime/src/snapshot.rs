@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use weft_compose::{ActorName, AppName, AppPattern};
 use weft_engine::component::description::Description;
-use weft_providers::OlderHosts;
 
 use crate::actor::Actor;
 use crate::actor_http::ActorHttp;
@@ -79,8 +78,6 @@ pub struct Snapshot {
     pub link_states: Vec<Arc<LinkState>>,
     /// Delivers the HTTP requests of actors to other actors.
     pub actor_http: Option<Arc<dyn ActorHttp>>,
-    /// Tells whether hosts up to 0.3 are in the lattice.
-    pub older_hosts: OlderHosts,
     /// The apps whose requests may reach a database with standbys, as `NAMESPACE/APP/`.
     pub apps_with_standbys: BTreeSet<String>,
 }

@@ -4,9 +4,12 @@
 //! Unless the instance is reused, everything except the account is recreated for each invocation, so each part must be
 //! cheap or created on first use.
 
+pub(crate) mod requests;
+
+use std::any::Any;
 use std::sync::{Arc, Weak};
 
-use wasmtime::component::{GuestTaskId, ResourceTable};
+use wasmtime::component::ResourceTable;
 use wasmtime::{ResourceLimiter, Store, StoreContextMut, UpdateDeadline};
 use wasmtime_wasi::filesystem::Descriptor;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, DynPollable, Network};
@@ -18,6 +21,7 @@ use weft_engine::engine::{CORE_INSTANCES_PER_SLOT, TABLE_ELEMENTS_MAX};
 use weft_engine::memory::guests::Share;
 use weft_engine::profiler;
 
+use self::requests::SharedRequests;
 use crate::bindings::context::Wasi;
 use crate::bindings::function::{HostBytes, hold};
 use crate::bindings::http_body::OutgoingBody;
@@ -46,8 +50,6 @@ const BLOB_BODIES_MAX: usize = 16;
 const FIELDS_LEN_MAX: usize = 64 << 10;
 /// Entries that an event loop has for tasks, streams and futures: a few for each handle.
 const EVENT_LOOP_ENTRIES_MAX: usize = 4 * HANDLES_MAX;
-/// The ended requests that a shared instance remembers. The later lines of earlier ones belong to the instance.
-const ENDED_REQUESTS_MAX: usize = 256;
 /// Bytes of the reserve that are assumed to be untouched, like most of a small guest's memory.
 const UNCHARGED_RESERVE: u64 = 1 << 20;
 
@@ -68,10 +70,8 @@ pub struct InstanceState {
     pub(crate) host_bytes: HostBytes,
     /// The descriptors that the invocation has opened while they were scarce.
     pub(crate) spare_descriptors: Vec<weft_util::budget::Descriptor>,
-    /// The requests that share the instance, by their tasks.
-    pub(crate) requests: Vec<(GuestTaskId, Arc<Invocation>)>,
-    /// The last requests that have ended, whose tasks may still log.
-    ended_requests: Vec<(GuestTaskId, Arc<Invocation>)>,
+    /// The requests that share the instance.
+    pub(crate) requests: SharedRequests,
     /// The totals of the guest's own metrics at their last export.
     pub(crate) exported: Option<Box<Exported>>,
     /// Whether the instance must not serve another invocation.
@@ -106,8 +106,7 @@ impl InstanceState {
             blob_bodies: None,
             host_bytes: HostBytes::default(),
             spare_descriptors: Vec::new(),
-            requests: Vec::new(),
-            ended_requests: Vec::new(),
+            requests: SharedRequests::default(),
             exported: None,
             is_spent: false,
         }
@@ -140,7 +139,7 @@ impl InstanceState {
     /// something of the invocation, such as a body or a transaction: then it must be dropped.
     pub fn end(&mut self) -> bool {
         let mut handles = 0;
-        let is_reusable = self.table.iter_mut().all(|handle| {
+        let is_reusable = self.resources().all(|handle| {
             handles += 1;
             // If a stream or pollable belongs to a body, the body is also in the table and prevents reuse.
             handle.is::<DynOutputStream>()
@@ -176,13 +175,13 @@ impl InstanceState {
             stdio.end();
         }
         self.hooks.end();
-        self.ended_requests.clear();
+        self.requests.forget_ended();
     }
 
     /// Traps if the heads of HTTP messages exceed the host memory of the instance. wasmtime does not say when one changes, so
     /// they are measured at each tick.
     fn check_heads(&mut self) -> wasmtime::Result<()> {
-        match self.table.iter_mut().map(|resource| head_len(resource)).sum() {
+        match self.resources().map(head_len).sum() {
             ..=FIELDS_LEN_MAX => Ok(()),
             len => hold(self, len).map(drop),
         }
@@ -197,19 +196,9 @@ impl InstanceState {
         Ok(())
     }
 
-    /// Notes that a request in a shared instance has ended.
-    pub(crate) fn end_request(&mut self, call: &Arc<Invocation>) {
-        let ended = self
-            .requests
-            .extract_if(.., |(_, other)| Arc::ptr_eq(other, call));
-        self.ended_requests.extend(ended);
-        self.ended_requests
-            .drain(..self.ended_requests.len().saturating_sub(ENDED_REQUESTS_MAX));
-    }
-
     /// Whether the guest has started a response and not finished it.
     pub fn writes_response(&mut self) -> bool {
-        self.table.iter_mut().any(|handle| {
+        self.resources().any(|handle| {
             let body = handle.downcast_ref::<OutgoingBody>();
             body.is_some_and(OutgoingBody::is_of_response)
         })
@@ -219,6 +208,12 @@ impl InstanceState {
     pub(crate) fn blob_body(&mut self) -> Option<BlobBody> {
         let bodies = self.blob_bodies.get_or_insert_with(BlobBody::default);
         (bodies.others() < BLOB_BODIES_MAX).then(|| bodies.clone())
+    }
+
+    fn resources(&mut self) -> impl Iterator<Item = &dyn Any> {
+        self.table
+            .iter_mut()
+            .map(|(_, entry)| entry.into_entry_mut() as &dyn Any)
     }
 
     /// Its WASI context.
@@ -259,29 +254,18 @@ fn may_write(call: &Invocation) -> bool {
 /// The invocation for which the guest calls a host function.
 #[inline]
 pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> Arc<Invocation> {
-    if !context.data().requests.is_empty()
-        && let Some(task) = context.async_call_stack().ok().and_then(Iterator::last)
-        && let Some((_, call)) = context.data().requests.iter().find(|(own, _)| *own == task)
-    {
-        return call.clone();
-    }
-    context.data().call().clone()
+    let state = context.data();
+    state.requests.current().unwrap_or_else(|| state.call()).clone()
 }
 
 /// Like [`current_call`], but a task that goes on after its response still belongs to its request.
 pub(crate) fn logging_call(context: &mut StoreContextMut<'_, InstanceState>) -> Arc<Invocation> {
-    if !context.data().ended_requests.is_empty()
-        && let Some(task) = context.async_call_stack().ok().and_then(Iterator::last)
-        && let state = context.data()
-        && let Some((_, call)) = state
-            .ended_requests
-            .iter()
-            .chain(&state.requests)
-            .rfind(|(own, _)| *own == task)
-    {
-        return call.clone();
-    }
-    current_call(context)
+    let state = context.data();
+    state
+        .requests
+        .current_or_ended()
+        .unwrap_or_else(|| state.call())
+        .clone()
 }
 
 /// The bytes that the [rewrite](weft_engine::component::rewrite) added to the memories of a component.
@@ -300,11 +284,7 @@ fn host_call_bytes(limits: &Limits) -> u64 {
 
 /// Names the limit and its setting, if `trap` says that the values of one call were too large.
 pub(crate) fn explain_large_values(trap: &wasmtime::Error, limits: &Limits) -> Option<String> {
-    // wasmtime does not export the type of this error.
-    let is_caused = trap
-        .root_cause()
-        .to_string()
-        .contains("fuel allocated for hostcalls");
+    let is_caused = trap.downcast_ref() == Some(&wasmtime::Trap::HostcallFuelExhausted);
     is_caused.then(|| {
         format!(
             "the values of one call need more than {} MiB in the host, where each element of a list other than `list<u8>` takes \
@@ -351,6 +331,8 @@ pub(crate) fn new_store(
     store.limiter(|state| &mut state.memory);
     store.set_hostcall_fuel(host_call_bytes);
     store.set_max_component_handles(handles_max);
+    // The stacks of the pool and the entries of the event loop bound the tasks that can block at once.
+    store.set_max_fibers(EVENT_LOOP_ENTRIES_MAX as u32);
     if let Some(entries) = store.concurrent_resource_table() {
         entries.set_max_capacity(EVENT_LOOP_ENTRIES_MAX);
     }

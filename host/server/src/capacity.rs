@@ -33,7 +33,7 @@ pub(crate) fn of_regions(
 
     let host = |member: Member| Host {
         region: member.host.place.region,
-        // An older host does not report its utilization. Assume the target, so that it counts as needed.
+        // The details of a new host may not have arrived. Assume the target, so that it counts as needed.
         utilization: member.details.utilization.unwrap_or(target),
         is_controller: member.host.controller,
     };

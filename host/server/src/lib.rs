@@ -5,7 +5,6 @@
 //!
 //! - [`host`]: the stages of a start and a stop. This is the only module that knows all others.
 //! - [`admin`]: the admin API. [`status`]: addresses and readiness. [`logs`]: the latest log lines.
-//! - [`problems`]: the evidence of what is wrong in the lattice.
 //! - `monitoring`: what is measured from time to time. `capacity`: how many hosts are needed.
 
 pub mod admin;
@@ -14,5 +13,4 @@ pub mod host;
 mod lattice_backup;
 pub mod logs;
 mod monitoring;
-pub mod problems;
 pub mod status;

@@ -245,7 +245,7 @@ impl FileServer {
         // An escaped slash does not separate the segments of routes, so it must not separate folders either.
         let has_escaped_slash =
             decoded.len() != rest.len() && decoded.matches('/').count() != rest.matches('/').count();
-        let path = decoded.strip_prefix('/').unwrap_or(&decoded);
+        let path = decoded.trim_prefix('/');
 
         let files = &self.site.files;
         let own = self

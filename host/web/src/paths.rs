@@ -10,7 +10,7 @@ pub fn host<'r>(uri: &'r Uri, headers: &'r HeaderMap) -> Option<&'r str> {
     let host = uri
         .host()
         .or_else(|| Some(without_port(headers.get(HOST)?.to_str().ok()?)))?;
-    Some(host.strip_suffix('.').unwrap_or(host))
+    Some(host.trim_suffix('.'))
 }
 
 /// The host name or the address in `authority`.

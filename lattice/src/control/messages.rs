@@ -31,7 +31,7 @@ pub struct RecordsReply {
     pub store: String,
     /// The epoch of the last commit in this reply; 0 if there is none, or if it is unknown.
     pub epoch: u64,
-    /// How the follower's copy relates to the store. Weft 0.1.0 does not send it.
+    /// How the follower's copy relates to the store. It is `None` in each host's copy on disk.
     pub relation: Option<Relation>,
     /// The requested changes or entries.
     pub records: Records,
@@ -52,7 +52,7 @@ pub enum Records {
         entries: Vec<Entry>,
         /// Whether more pages follow.
         more: bool,
-        /// The stores that this one replaced, for a copy that becomes a store itself. Weft 0.1.0 does not send them.
+        /// The stores that this one replaced, for a copy that becomes a store itself.
         replaced: Vec<(String, Index)>,
         /// The number of voters of the store; 0 if it is unknown.
         voters: usize,

@@ -22,7 +22,7 @@ pub const REPLACED_MAX: usize = 64;
 pub struct Position {
     /// The store's id; empty before anything was copied.
     pub store: String,
-    /// 0 if it is unknown: Weft 0.1.0 does not send it.
+    /// 0 if it is unknown, as in a copy that Weft 0.1 has stored.
     pub epoch: u64,
     /// The store's index, without the generation of the copy.
     pub index: Index,

@@ -44,7 +44,7 @@ pub enum ArtifactOperation {
         /// The most bytes to return.
         len: u64,
     },
-    /// Read a part of the patch that turns `base` into the artifact. Hosts up to 0.5 refuse this.
+    /// Read a part of the patch that turns `base` into the artifact.
     ReadPatch {
         /// An artifact that the sender has.
         base: ArtifactDigest,

@@ -47,7 +47,7 @@ pub enum FrameKind {
     Credit(u64),
     /// No bytes follow.
     End,
-    /// The sender reads nothing more, but may still write. Versions up to 0.3 ignore this frame.
+    /// The sender reads nothing more, but may still write.
     Stop,
     /// The stream is aborted in both directions, and bytes that have not arrived are lost. The text is for people.
     Reset(String),

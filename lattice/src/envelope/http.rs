@@ -10,7 +10,7 @@ use super::{EnvelopeError, VERSION};
 /// The longest body that is sent with the head.
 pub const INLINE_BODY_MAX: usize = 64 << 10;
 
-/// The most headers that a receiver accepts, which is more than a client can send. Versions up to 0.3 accept 256.
+/// The most headers that a receiver accepts, which is more than a client can send.
 const HEADERS_MAX: u64 = 16_384;
 
 /// A header: its name, and its value, which need not be UTF-8.
@@ -25,7 +25,7 @@ pub struct HttpRequest {
     pub uri: String,
     /// Whether the client used TLS.
     pub secure: bool,
-    /// The path of the manifest's route, and whether it was stripped from `uri`. Versions up to 0.3 do not send it.
+    /// The path of the manifest's route, and whether it was stripped from `uri`.
     pub route: Option<(String, bool)>,
     /// The headers, in order.
     pub headers: Vec<Header>,
@@ -38,7 +38,7 @@ pub struct HttpRequest {
 pub struct HttpResponse {
     /// The status.
     pub status: u16,
-    /// The route that the actor's framework has matched. Versions up to 0.3 do not send it.
+    /// The route that the actor's framework has matched.
     pub route: Option<String>,
     /// The headers, in order.
     pub headers: Vec<Header>,

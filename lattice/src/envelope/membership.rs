@@ -209,8 +209,8 @@ impl Heartbeat {
 }
 
 impl Digest {
-    /// How far its number is ahead of the previous digest's. A host up to 0.5 ignores patches, so a digest with patches skips a
-    /// number. That host then sees a gap and requests a full digest, instead of keeping outdated details.
+    /// How far its number is ahead of the previous digest's. A digest with patches skips a number, and a receiver takes any other
+    /// step for a gap.
     pub fn step(&self) -> u64 {
         1 + u64::from(!self.patches.is_empty())
     }

@@ -152,11 +152,6 @@ impl Membership {
         Ok(())
     }
 
-    /// Sets whether this host's digests may contain patches, which hosts up to 0.5 cannot read.
-    pub fn set_sends_patches(&self, sends_patches: bool) {
-        self.0.shared.view.lock().set_sends_patches(sends_patches);
-    }
-
     /// Whether this host receives neither its own heartbeats nor digests.
     pub fn is_isolated(&self) -> bool {
         self.0.shared.view.lock().is_isolated()

@@ -458,23 +458,19 @@ fn digest_after_change(lattice: &mut Lattice) -> (bool, usize, usize, u64) {
 }
 
 #[test]
-fn a_patch_skips_a_number_and_none_follows_a_full_digest_soon() {
+fn a_patch_skips_a_number_and_may_follow_a_full_digest() {
     let mut lattice = Lattice::new(3);
     lattice.seconds(20);
-    assert_eq!(digest_after_change(&mut lattice), (false, 1, 0, 1));
-    lattice.seconds(10);
-    lattice.views[0].set_sends_patches(true);
     assert_eq!(digest_after_change(&mut lattice), (false, 0, 1, 2));
 
-    // The others have missed that digest, and request a full one. They might be older hosts.
+    // The others have missed that digest, and request a full one.
     lattice.seconds(1 + JOIN_WAIT.as_secs() as u32);
-    assert_eq!(digest_after_change(&mut lattice), (false, 1, 0, 1));
+    assert_eq!(digest_after_change(&mut lattice), (false, 0, 1, 2));
 }
 
 #[test]
 fn a_host_that_missed_a_patch_is_current_with_the_next_digest() {
     let mut lattice = Lattice::new(3);
-    lattice.views[0].set_sends_patches(true);
     lattice.seconds(20);
 
     for (details, misses) in [("a", true), ("b", false)] {

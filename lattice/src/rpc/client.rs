@@ -4,6 +4,7 @@
 //! cancels and probes silent hosts; it ends with the last clone of the client.
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -444,15 +445,16 @@ impl Client {
         } = *pending;
 
         let _in_flight = row.peer.begin(request.sent_ms, long_poll);
-        let mut cancel = Cancel {
-            client: self,
-            peer: is_host.then_some(&row.peer),
-            id: request.id,
-        };
+        // A host is told if its caller leaves before the reply.
+        let cancel = DropGuard::new(request.id, |id| {
+            if is_host && self.0.cancels.try_send((row.peer.clone(), id)).is_err() {
+                shared.counters.cancels_dropped.fetch_add(1, Relaxed);
+            }
+        });
 
         let gone = row.peer.until_gone();
         if row.peer.is_gone() {
-            cancel.peer = None;
+            DropGuard::dismiss(cancel);
             let failure = Failure::not_started(FailureKind::Unavailable, "the target host is gone");
             return Err((failure, Next::Other));
         }
@@ -503,7 +505,7 @@ impl Client {
             }
         };
 
-        cancel.peer = None;
+        DropGuard::dismiss(cancel);
         match replied {
             Ok(reply) => shared.read_reply(row, pending, &reply),
             Err(error) => Err(shared.handle_error(row, pending, &error)),
@@ -785,23 +787,6 @@ impl Shared {
             TransportError::ConnectionLost(_)
             | TransportError::Disconnected
             | TransportError::TooLarge { .. } => (failure(FailureKind::Unavailable), Next::Nothing),
-        }
-    }
-}
-
-/// Cancels the call at the callee if the caller gives up before the reply arrives.
-struct Cancel<'c> {
-    client: &'c Client,
-    peer: Option<&'c Arc<Peer>>,
-    id: InvocationId,
-}
-
-impl Drop for Cancel<'_> {
-    fn drop(&mut self) {
-        let Some(peer) = self.peer else { return };
-        if self.client.0.cancels.try_send((peer.clone(), self.id)).is_err() {
-            let counters = &self.client.0.shared.counters;
-            counters.cancels_dropped.fetch_add(1, Relaxed);
         }
     }
 }

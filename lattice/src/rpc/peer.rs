@@ -36,7 +36,7 @@ const FULL_PER_WAIT: u64 = 10;
 /// The most targets for which a host counts as full.
 const FULL_TARGETS_MAX: usize = 1_024;
 
-/// An echo is dropped once the request that fetched it is this old. Hosts up to 0.3 deduct its age from later calls.
+/// An echo is dropped once the request that fetched it is this old.
 const ECHO_AGE_MAX_MS: u64 = 250;
 
 /// A lower limit on messages than this may be too low for a batch.

@@ -4,9 +4,9 @@
 //! waits when it has used that credit. A lost grant is harmless, because the next keep-alive repeats it. Data frames
 //! are numbered and never resent: a duplicate is ignored, and a gap resets the stream.
 //!
-//! A reader that leaves early sends a stop, which ends only its direction. Hosts up to 0.3 ignore a stop, and discard their
-//! unread data at a reset. A callee therefore goes on granting credit for data that it discards, and never resets for that
-//! reason. A caller resets the stream as soon as it has nothing left to write.
+//! A reader that leaves early sends a stop, which ends only its direction. A callee goes on granting credit for data that it
+//! discards, and never resets for that reason.
+//! A caller resets the stream as soon as it has nothing left to write.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

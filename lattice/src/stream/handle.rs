@@ -1,6 +1,7 @@
 //! Handles for the users of a stream.
 
 use std::fmt;
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
@@ -112,10 +113,7 @@ impl Writer {
     /// # Errors
     /// If the other end has stopped reading, if the stream was reset, or if there is no connection, which resets it.
     pub async fn write(&mut self, mut data: Bytes) -> Result<(), StreamError> {
-        let mut guard = WriteGuard {
-            end: &self.0,
-            is_complete: false,
-        };
+        let unfinished = DropGuard::new(&self.0, |end| end.reset_here("a write was aborted"));
         let written = async {
             while !data.is_empty() {
                 // The limit is read for each attempt, because the stream may be bound to another host meanwhile.
@@ -132,7 +130,7 @@ impl Writer {
             Ok(())
         };
         let written = written.await;
-        guard.is_complete = true;
+        DropGuard::dismiss(unfinished);
         written
     }
 
@@ -168,20 +166,6 @@ impl Writer {
             self.0.reset_here("a frame could not be sent");
             StreamError::Reset(error.to_string().into())
         })
-    }
-}
-
-/// Resets the stream if a write is dropped before it completes.
-struct WriteGuard<'w> {
-    end: &'w End,
-    is_complete: bool,
-}
-
-impl Drop for WriteGuard<'_> {
-    fn drop(&mut self) {
-        if !self.is_complete {
-            self.end.reset_here("a write was aborted");
-        }
     }
 }
 

@@ -122,9 +122,7 @@ export class Reader {
     const late = new Promise((_, reject) => setTimeout(reject, OPTIONAL_MS, new Error("no answer yet")));
     return Promise.race([this.get(path, query, ageMaxS), late]).catch((error) => {
       // A token that is limited to one namespace may not read hosts, so a 403 is expected.
-      // A host of an earlier version has neither members nor automatic certificates.
-      const isNewer = error.status === 404 && ["/v1/members", "/v1/certificates"].includes(path);
-      if (error.status !== 403 && !isNewer) this.gaps.add(`${path.slice("/v1/".length)}: ${error.message}`);
+      if (error.status !== 403 ) this.gaps.add(`${path.slice("/v1/".length)}: ${error.message}`);
       return undefined;
     });
   }

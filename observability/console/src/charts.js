@@ -50,8 +50,7 @@ export function charts(history, events, things = "Calls") {
 
   const base = { times: shown.map(({ end }) => end), events, format: rate };
   const calls = perSecond(shown, (sample) => sample.calls);
-  // A host of an older version does not count a 5xx response as an error of its actor.
-  const errors = perSecond(shown, (sample) => Math.max(sample.errors, sample.failed_requests));
+  const errors = perSecond(shown, (sample) => sample.errors);
   return html`<div class="grid">
     ${chart(things, { ...base, lines: [{ label: things, tone: "accent", values: calls }] })}
     ${chart("Errors", { ...base, lines: [warning("Errors", "bad", errors)] })}
@@ -59,12 +58,10 @@ export function charts(history, events, things = "Calls") {
   </div>`;
 }
 
-/** The results and the latency of users' requests. Without complete figures, there is no chart. @param {Sample[]} history @param {Api["Event"][]} events */
+/** The results and the latency of users' requests. Without requests, there is no chart. @param {Sample[]} history @param {Api["Event"][]} events */
 export function requestCharts(history, events) {
   const shown = shownOf(history);
-  // A host of an older version reports only its failed requests, so no share can be computed.
-  const isComplete = shown.every((sample) => sample.failed_requests <= (sample.requests?.failed ?? 0) + 1);
-  if (!isComplete || !shown.some(({ requests }) => requests)) return undefined;
+  if (!shown.some(({ requests }) => requests)) return undefined;
 
   const base = { times: shown.map(({ end }) => end), events };
   const rateOf = (/** @type {"good" | "rejected" | "failed"} */ result) =>
@@ -174,8 +171,7 @@ export function memoryChart(curves, events) {
 
 /** The jobs that are ready, for the actors with the highest backlogs. @param {Api["Curves"] | null | undefined} curves */
 export function backlogChart(curves) {
-  // A host of an older version answers with its memory.
-  const wanted = curves?.series.filter(({ metric, owner }) => metric === "backlog" && matches(owner)) ?? [];
+  const wanted = curves?.series.filter(({ owner }) => matches(owner)) ?? [];
   return (
     curveChart("Jobs that are ready", highest(wanted), ({ owner }) => short(owner), []) ||
     html`<p class="muted">No job has waited in this time.</p>`

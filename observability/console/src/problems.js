@@ -24,11 +24,8 @@ export async function findProblems(reader) {
   return problems;
 }
 
-/** A host of an older version reports no severity. @param {Problem} problem */
-const severityOf = ({ severity, needs_person }) => severity ?? (needs_person ? "critical" : "notice");
-
 /** Whether a problem affects calls now. @param {Problem} problem */
-export const isSerious = (problem) => severityOf(problem) !== "notice";
+export const isSerious = (problem) => problem.severity !== "notice";
 
 /** The kinds of problems that each kind of cause refers to. @type {Record<string, string[]>} */
 const KINDS_OF_CAUSES = { region: ["region"], host: ["host"], provider: ["store", "slow"] };
@@ -184,7 +181,7 @@ export function card(problem) {
     hosts?.length && `on ${some(hosts)}`,
     attempts && `tried ${count(attempts, "time")}`,
   ];
-  return html`<article class="card ${hasEnded(problem) ? "ended" : severityOf(problem) === "critical" ? "" : "minor"}">
+  return html`<article class="card ${hasEnded(problem) ? "ended" : problem.severity === "critical" ? "" : "minor"}">
     <div>
       <h2>${titleOf(problem)}</h2>
       <span class="muted">${facts.filter(Boolean).join(" · ")}</span>

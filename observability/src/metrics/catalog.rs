@@ -290,8 +290,8 @@ catalog! {
         COMPONENT_TEMPLATES: Gauge, count("{template}"), "weft.component.templates", [],
             "Loaded templates. Each is the machine code that all components with the same code share, such as an interpreter.";
         COMPONENT_EVICTIONS: Counter, count("{eviction}"), "weft.component.evictions", [WEFT_REASON],
-            "Components whose machine code was unloaded: `idle` (not called for long), `bound` (too many were \
-             loaded), `memory` (released after a peak). A steady rate of `bound` means that the limit on loaded \
+            "Components whose machine code was unloaded: `idle` (not called for long) or `bound` (too many were \
+             loaded). A steady rate of `bound` means that the limit on loaded \
              components is too low for the actors in use.";
         ARTIFACT_CACHE: Counter, count("{lookup}"), "weft.artifact.cache", [WEFT_CACHE_RESULT],
             "Look-ups in the cache of machine code: `hit`, `miss`, `corrupt`, `stale` (compiled by another engine or with other settings).";

@@ -153,7 +153,7 @@ pub enum DiscardReason {
     Grown,
     /// Too much of its memory was changed.
     Dirty,
-    /// It left too many handles open.
+    /// It left too many handles open, or handles that the host cannot account for.
     Handles,
     /// It left tasks, streams or futures.
     Tasks,
@@ -305,19 +305,16 @@ pub enum Eviction {
     Idle,
     /// Too many were loaded.
     Bound,
-    /// To release the memory that unused slots of the pool held for it after a peak.
-    Memory,
 }
 
 impl Eviction {
-    pub const ALL: [Self; 3] = [Self::Idle, Self::Bound, Self::Memory];
+    pub const ALL: [Self; 2] = [Self::Idle, Self::Bound];
 
     /// The value of the attribute `weft.reason`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Idle => "idle",
             Self::Bound => "bound",
-            Self::Memory => "memory",
         }
     }
 }

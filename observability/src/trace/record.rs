@@ -365,5 +365,5 @@ pub fn error_of_operation(outcome: Outcome) -> &'static str {
 
 /// The `service.name` of an actor: its name, without the namespace `default`.
 pub fn service_name(actor: &str) -> &str {
-    actor.strip_prefix("default/").unwrap_or(actor)
+    actor.trim_prefix("default/")
 }

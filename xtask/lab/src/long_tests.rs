@@ -123,13 +123,10 @@ pub(crate) fn mesh(project: &Project) -> anyhow::Result<ExitCode> {
     )
 }
 
-/// Builds the released commits, and runs their hosts beside hosts of this build.
+/// Builds the last release, and runs its hosts beside hosts of this build.
 pub(crate) fn releases(project: &Project) -> anyhow::Result<ExitCode> {
     setup::run(project, &[Tool::Releases])?;
-    test::run(
-        project,
-        &ignored(&["::released_host_", "::released_leader_", "::released_sdk_"]),
-    )
+    test::run(project, &ignored(&["::released_host_"]))
 }
 
 /// Lets an app exhaust each shared budget, and prints the latency of a second app.

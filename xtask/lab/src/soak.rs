@@ -229,7 +229,7 @@ fn run_part(
         }
         Part::Releases => {
             let code = long_tests::releases(project)?;
-            tested("released hosts in a lattice", "6 tests", "all pass", code)
+            tested("released hosts in a lattice", "2 tests", "all pass", code)
         }
         Part::Access => {
             let code = long_tests::access(project)?;

@@ -149,7 +149,7 @@ impl Log {
     fn text(&self) -> String {
         match self {
             Self::Memory(text) => text.lock().unwrap().clone(),
-            Self::File(path) => String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned(),
+            Self::File(path) => String::from_utf8_lossy_owned(fs::read(path).unwrap_or_default()),
         }
     }
 

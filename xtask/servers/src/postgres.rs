@@ -260,7 +260,7 @@ fn client(name: &str, args: &[&str]) -> String {
 fn try_client(name: &str, args: &[&str]) -> Result<String, String> {
     let output = Command::new(program(name)).args(args).output().unwrap();
     if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        return Err(String::from_utf8_lossy_owned(output.stderr));
     }
     Ok(String::from_utf8(output.stdout).unwrap())
 }

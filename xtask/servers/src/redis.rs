@@ -75,7 +75,8 @@ impl Redis {
         ])
     }
 
-    fn start_of(port: u16, args: &[&str]) -> Self {
+    /// Starts a server on `port`, with only these arguments.
+    pub fn start_of(port: u16, args: &[&str]) -> Self {
         let mut server = Self {
             process: None,
             folder: tempfile::tempdir().unwrap(),
@@ -134,7 +135,7 @@ impl Redis {
         cli.args(["-h", "127.0.0.1", "-p", &self.port.to_string()])
             .args(args);
         let output = cli.output().unwrap();
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        String::from_utf8_lossy_owned(output.stdout)
     }
 
     /// The server's port.

@@ -94,10 +94,6 @@ fn named_pages(text: &str) -> impl Iterator<Item = &str> {
     paths.filter(|path| path.split('#').next().is_some_and(is_page))
 }
 
-fn is_old_path(path: &str) -> bool {
-    path.matches('/').count() == 1 && path != INDEX
-}
-
 #[test]
 fn links_lead_to_files_and_headings() {
     let repository = Repository::read();
@@ -105,8 +101,7 @@ fn links_lead_to_files_and_headings() {
     for (page, text) in repository.files.iter().filter(|(file, _)| is_page(file)) {
         for link in markdown::links(page, text) {
             let target = format!("{}{}", link.file, &text[link.path_end..link.span.end - 1]);
-            let has_moved = link.file.starts_with("docs/") && is_page(&link.file) && is_old_path(&link.file);
-            if has_moved || !repository.contains(&target) {
+            if !repository.contains(&target) {
                 broken.push(format!("{page}: {}", &text[link.span]));
             }
         }
@@ -119,18 +114,14 @@ fn messages_and_comments_name_current_pages() {
     let repository = Repository::read();
     let mut broken = Vec::new();
     for (file, text) in &repository.files {
-        // These files name old paths on purpose.
-        if file == INDEX || file.starts_with("xtask/src/docs/") {
+        // These files contain examples of paths.
+        if file.starts_with("xtask/src/docs/") {
             continue;
         }
-        let paths = named_pages(text).filter(|path| is_old_path(path) || !repository.contains(path));
+        let paths = named_pages(text).filter(|path| !repository.contains(path));
         broken.extend(paths.map(|path| format!("{file}: {path}")));
     }
-    assert!(
-        broken.is_empty(),
-        "missing or moved pages:\n{}",
-        broken.join("\n")
-    );
+    assert!(broken.is_empty(), "missing pages:\n{}", broken.join("\n"));
 }
 
 #[test]

@@ -21,17 +21,17 @@ pub struct Published {
 /// Builds the site of the manual.
 pub const MDBOOK: Published = Published {
     name: "mdbook",
-    version: "0.5.2",
+    version: "0.5.4",
 };
 /// Checks the licences and the sources of dependencies.
 pub const CARGO_DENY: Published = Published {
     name: "cargo-deny",
-    version: "0.19.0",
+    version: "0.22.3",
 };
 /// Runs tests.
 pub(super) const CARGO_NEXTEST: Published = Published {
     name: "cargo-nextest",
-    version: "0.9.132",
+    version: "0.9.155",
 };
 
 impl Published {

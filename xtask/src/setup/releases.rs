@@ -1,4 +1,4 @@
-//! Builds the `weft` of released commits, for the tests that run a released host beside a new host.
+//! Builds the `weft` of the last release, for the tests that run a released host beside a new host.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,43 +10,38 @@ use crate::cache::{self, Cache};
 use crate::project::{Project, RELEASE_LIMIT};
 use crate::sh;
 
-/// The commits that `host/cli/tests/it/support.rs` names.
-const COMMITS: [&str; 3] = ["0108790a", "56a7b851", "eb12a7ca"];
+const COMMIT: &str = "f9c6442a";
 
 pub(super) fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<Vec<Link>> {
-    let link = |commit: &&str| {
-        let name = format!("weft-{commit}");
-        let folder = cache.entry(&format!("releases/{name}"), |folder| {
-            build(project, commit, folder)
-        })?;
-        Ok(Link::new(&name, folder.join("bin/weft")))
-    };
-    COMMITS.iter().map(link).collect()
+    let folder = cache.entry(&format!("releases/weft-{COMMIT}"), |folder| {
+        build(project, folder)
+    })?;
+    Ok(vec![Link::new("weft-released", folder.join("bin/weft"))])
 }
 
-fn build(project: &Project, commit: &str, folder: &Path) -> anyhow::Result<()> {
+fn build(project: &Project, folder: &Path) -> anyhow::Result<()> {
     let source = folder.join("source");
     let mut unpack = Command::new("sh");
     unpack.args([
         "-ec",
         r#"git archive --output "$1.tar" "$0"; mkdir "$1"; tar -xf "$1.tar" -C "$1"; rm "$1.tar""#,
-        commit,
+        COMMIT,
     ]);
     sh::run(
-        &format!("Unpacking {commit}"),
+        &format!("Unpacking {COMMIT}"),
         RELEASE_LIMIT,
         unpack.arg(&source).current_dir(project.root()),
     )
-    .context("a shallow clone gets the released commits by `git fetch --unshallow`")?;
+    .context("a shallow clone gets the released commit by `git fetch --unshallow`")?;
 
     let mut cargo = Command::new("cargo");
     crate::actors::clear_cargo_env(&mut cargo);
     cargo
         .args(["install", "--locked", "--path", "host/cli", "--root"])
         .arg(folder);
-    cargo.current_dir(&source).env("WEFT_COMMIT", commit);
+    cargo.current_dir(&source).env("WEFT_COMMIT", COMMIT);
     sh::run(
-        &format!("Compiling the release {commit}, once"),
+        &format!("Compiling the release {COMMIT}, once"),
         RELEASE_LIMIT,
         &mut cargo,
     )?;

@@ -16,7 +16,7 @@ use crate::sh;
 const S3: &str = "0.14.1";
 /// The version of Azurite, the Azure server. Its lock file has old versions of packages that it loads but does not use
 /// here, for telemetry and SQL Server; the versions that it asks for take 280 MB.
-const AZURITE: &str = "3.37.0";
+const AZURITE: &str = "3.38.0";
 /// The files that define an installation.
 const AZURITE_FILES: [(&str, &str); 3] = [
     ("package.json", include_str!("../../servers/azurite/package.json")),

@@ -17,7 +17,7 @@ import (
 )
 
 // OpenPostgres returns the database of the actor's link, with the types and the errors of Postgres. A slice is sent as an array,
-// timestamps and dates are [time.Time], and an error of the server is a [*ServerError]. The actor then needs hosts of Weft 0.5.
+// timestamps and dates are [time.Time], and an error of the server is a [*ServerError].
 func OpenPostgres() *sql.DB { return sql.OpenDB(postgresConnector{}) }
 
 // ServerError has the fields with which Postgres has rejected a statement. They can quote the values of rows.

@@ -138,7 +138,7 @@ impl<E: Into<Box<dyn StdError + Send + Sync>>> From<E> for Error {
         let full_name = std::any::type_name::<E>();
         Self {
             source: error.into(),
-            type_name: full_name.strip_prefix("weft_sdk::error::").unwrap_or(full_name),
+            type_name: full_name.trim_prefix("weft_sdk::error::"),
             place: Location::caller(),
         }
     }

@@ -196,7 +196,7 @@ pub enum Event {
 impl Event {
     fn parse(body: &[u8]) -> Option<Self> {
         let (line, rest) = body.split_at(body.iter().position(|byte| *byte == b'\n')? + 1);
-        let content = rest.strip_suffix(b"\r\n").unwrap_or(rest);
+        let content = rest.trim_suffix(b"\r\n");
         let (code, reason) = content
             .split_first_chunk()
             .map_or((NO_CODE, content), |(code, reason)| {

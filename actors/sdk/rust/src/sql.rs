@@ -99,7 +99,7 @@ pub fn begin_with(isolation: Isolation) -> Result<Transaction, StoreError> {
 }
 
 /// Returns the code and the details with which Postgres has rejected the last statement that failed. They can quote the values of
-/// rows. An actor that calls this function needs hosts of Weft 0.5.
+/// rows.
 pub fn server_error() -> Option<ServerError> {
     host::IS_PRESENT.then(|| last_failure(0)).flatten()
 }
@@ -172,7 +172,7 @@ impl Transaction {
     }
 }
 
-/// Statements that are sent together, and that run as one transaction. Batches need hosts of Weft 0.4.
+/// Statements that are sent together, and that run as one transaction.
 ///
 /// ```no_run
 /// let mut batch = weft_sdk::sql::Batch::new();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use wasip2::clocks::monotonic_clock;
 use wasip2::exports::http::incoming_handler::Guest;
-use wasip2::http::types::{IncomingRequest, ResponseOutparam};
+use wasip2::http::types::{Fields, IncomingRequest, OutgoingRequest, ResponseOutparam};
 use weft_guest_support::{Target, respond, sleep};
 
 wasip2::http::proxy::export!(Fault);
@@ -24,6 +24,7 @@ const PATHS: &str = "\
 /stall-body /headers?n= /log?n=&len= /outgoing?url= /upload?url=&kib=&ms=&early=&drop= /env /random /post-response
 /subtask-many?n= /then-work?status=&body=&ms= /length?announce=&write=&split=&ms=&status=
 /body-first?kib=&finish=&ms= /first-writes /then-end?code= /unfinished?end=&length= /error?text=
+/drop-request /authority?is=
 ";
 
 impl Guest for Fault {
@@ -57,6 +58,15 @@ impl Guest for Fault {
             "/error" => answer::error(&target, response_out),
             "/upload" => respond(response_out, 200, &outgoing::uploaded(&target)),
             "/outgoing" => respond(response_out, 200, &outgoing::described(&target)),
+            "/drop-request" => {
+                let headers = request.headers();
+                drop(request);
+                respond(response_out, 200, &format!("{}\n", headers.has("host")));
+            }
+            "/authority" => {
+                let set = OutgoingRequest::new(Fields::new()).set_authority(target.text("is").as_deref());
+                respond(response_out, 200, &format!("{set:?}\n"));
+            }
             "/env" => respond(response_out, 200, &surroundings()),
             "/random" => respond(response_out, 200, &random_hex()),
             "/post-response" => {

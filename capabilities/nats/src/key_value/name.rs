@@ -28,13 +28,6 @@ pub(crate) fn gone(subject: &str) -> String {
     format!("{subject}{GONE}")
 }
 
-/// Whether `subject` has a token after the namespace, the app, the bucket and the key. `store` is the prefix of all subjects.
-pub(super) fn is_tombstone(store: &str, subject: &str) -> bool {
-    subject
-        .strip_prefix(store)
-        .is_some_and(|rest| rest.split('.').count() > 4)
-}
-
 /// The namespace and the app that the key of `subject` belongs to, unless it is shared. `store` is the prefix of all subjects.
 pub(super) fn app_of(store: &str, subject: &str) -> Option<(String, String)> {
     let mut tokens = subject.strip_prefix(store)?.split('.').map_while(decode);
@@ -281,6 +274,5 @@ mod tests {
         let names = Names::of("$KV.weft.", &bucket).unwrap();
         let subject = names.subject(&bucket, "gone").unwrap();
         assert!(matches!(names.read(&subject), Some(Named::Key(key)) if key == "gone"));
-        assert!(!is_tombstone("$KV.weft.", &subject) && is_tombstone("$KV.weft.", &gone(&subject)));
     }
 }

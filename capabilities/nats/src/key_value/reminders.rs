@@ -5,7 +5,7 @@
 //!
 //! A write whose value expires before the message that it replaces therefore leaves a *reminder* in the stream. Each host looks for due
 //! reminders, and writes a marker for their expired keys. The marker stays as long as the replaced message would have stayed.
-//! The value itself has the usual TTL, so older hosts and other clients need not know reminders.
+//! The value itself has the usual TTL, so other clients need not know reminders.
 //!
 //! The subject of a reminder is `=due.SLOT.UNTIL.KEY`, where `KEY` stands for the four tokens of the key. A *slot* is a period of a few
 //! seconds, so a host finds the due reminders without reading the others. `UNTIL` is the slot at whose start the marker may expire.

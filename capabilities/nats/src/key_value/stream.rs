@@ -8,8 +8,8 @@
 //! write that was acknowledged while the marker was being replicated. A replicated stream therefore does not get that setting.
 //! Where earlier values must stay hidden for longer, a host writes a marker too ([`super::reminders`]).
 //!
-//! A key is purged instead if the stream cannot have that setting or is full, and while hosts up to 0.3 are present, because
-//! they list markers as keys. JetStream does not notify consumers of a purge. If keys may be watched, a tombstone is
+//! A key is purged instead if the stream cannot have that setting or is full.
+//! JetStream does not notify consumers of a purge. If keys may be watched, a tombstone is
 //! therefore written first, to the subject `KEY.gone`. Tombstones need the setting `allow_msg_ttl`, so that setting tells all
 //! hosts that keys may be watched.
 
@@ -25,7 +25,6 @@ use super::BucketOptions;
 use super::expiry::{Due, FOREVER, HIDES_UNTIL, stays_until_ms};
 use super::name::gone;
 use super::revived::ServerClock;
-use crate::connect::OlderHosts;
 use crate::deliveries::Delivered;
 use crate::error::{Reason, RequestError};
 use crate::jetstream::{self, API, EXPECTED, Failure, Refusal, Storage, Stored, StreamInfo, code, nanos};
@@ -56,8 +55,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const TTL_OF: &str = "weft.ttl-of";
 /// The entry of a stream's metadata that says that hosts write markers.
 const MARKED: &str = "weft.markers";
-/// The entry of a stream's metadata that a watch sets. Listings have consumers too, so their number alone says nothing.
-const WATCHED: &str = "weft.watched";
 
 /// The prefix of the subjects of a bucket's keys.
 pub(super) fn prefix(bucket: &str) -> String {
@@ -70,7 +67,6 @@ pub(super) struct Stream {
     bytes_max: usize,
     /// How long the stream stores any value.
     pub(super) ttl: Option<Duration>,
-    older_hosts: OlderHosts,
     known: Mutex<Known>,
 }
 
@@ -83,7 +79,6 @@ pub(super) struct Known {
     allows_ttl: bool,
     can_expire: bool,
     markers: Markers,
-    has_watches: bool,
     looked: Instant,
     clock: ServerClock,
     is_in_files: bool,
@@ -101,7 +96,7 @@ enum Markers {
 
 impl Known {
     fn of(info: &StreamInfo) -> Self {
-        let StreamInfo { config, state, .. } = info;
+        let config = &info.config;
         Self {
             is_alone: config.is_alone(),
             allows_ttl: config.allow_msg_ttl,
@@ -118,7 +113,6 @@ impl Known {
             } else {
                 Markers::Off
             },
-            has_watches: state.consumer_count > 0 && config.metadata.contains_key(WATCHED),
             looked: Instant::now(),
             clock: ServerClock::of(info),
             is_in_files: config.storage != Storage::Memory.name(),
@@ -161,7 +155,6 @@ impl Stream {
     pub(super) async fn find_or_create(
         connection: &Connection,
         bucket: &BucketOptions,
-        older_hosts: OlderHosts,
     ) -> Result<Self, Reason> {
         let name = format!("KV_{}", bucket.name);
         let subjects = format!("{}>", prefix(&bucket.name));
@@ -185,7 +178,6 @@ impl Stream {
             name,
             bytes_max: usize::try_from(config.max_bytes).unwrap_or_default(),
             ttl: (config.max_age > 0).then(|| Duration::from_nanos(config.max_age)),
-            older_hosts,
             known: Mutex::new(Known::of(&info)),
         };
         stream.enable_markers(connection).await;
@@ -263,12 +255,12 @@ impl Stream {
         &self.name
     }
 
-    /// Gives the stream the settings for markers, unless it has them or must not have them now.
+    /// Gives the stream the settings for markers, unless it has them. A bucket that an earlier release has created may lack them.
     async fn enable_markers(&self, connection: &Connection) {
-        if self.known.lock().markers != Markers::Off || self.older_hosts.are_present() {
+        if self.known.lock().markers != Markers::Off {
             return;
         }
-        match jetstream::update(connection, &self.name, |config| set_markers(config, true)).await {
+        match jetstream::update(connection, &self.name, set_markers).await {
             Ok(info) => *self.known.lock() = Known::of(&info),
             Err(
                 failure @ (Failure::Refused(Refusal {
@@ -289,34 +281,6 @@ impl Stream {
         }
     }
 
-    /// Whether the stream has markers although an older host has joined the lattice.
-    pub(super) fn must_drop_markers(&self) -> bool {
-        self.known.lock().markers == Markers::On && self.older_hosts.are_known()
-    }
-
-    /// Whether an older host is present, and the stream may have markers that never expire. The host that has turned the
-    /// markers off may have stopped before it purged them.
-    pub(super) fn may_mislead_older_hosts(&self) -> bool {
-        let known = *self.known.lock();
-        known.markers == Markers::Off && known.allows_ttl && self.older_hosts.are_known()
-    }
-
-    pub(super) async fn is_watched(&self, connection: &Connection) -> bool {
-        self.current(connection).await.has_watches
-    }
-
-    /// Takes the settings for markers away from the stream.
-    pub(super) async fn disable_markers(&self, connection: &Connection) -> Result<(), Failure> {
-        let info = jetstream::update(connection, &self.name, |config| set_markers(config, false)).await?;
-        let mut known = Known::of(&info);
-        if known.markers == Markers::On {
-            // An operator has made the setting.
-            known.markers = Markers::Off;
-        }
-        *self.known.lock() = known;
-        Ok(())
-    }
-
     /// Makes the stream accept tombstones and other messages with a TTL.
     pub(super) async fn allow_message_ttl(&self, connection: &Connection) -> Result<(), Failure> {
         self.enable_markers(connection).await;
@@ -331,28 +295,6 @@ impl Stream {
             .allow_msg_ttl;
         self.known.lock().allows_ttl = allows_ttl;
         allows_ttl.then_some(()).ok_or(Failure::TooOld)
-    }
-
-    /// Tells all hosts that a watch has started, so that they leave markers long enough for it.
-    pub(super) async fn announce_watch(&self, connection: &Connection) -> Result<(), Failure> {
-        let known = *self.known.lock();
-        if known.has_watches || known.markers == Markers::Impossible {
-            return Ok(());
-        }
-        let announce = |config: &mut serde_json::Map<_, _>| {
-            if let Some(entries) = config
-                .get_mut("metadata")
-                .and_then(serde_json::Value::as_object_mut)
-            {
-                entries.insert(WATCHED.to_owned(), "true".into());
-            }
-        };
-        match jetstream::update(connection, &self.name, announce).await {
-            Err(Failure::RequestError(RequestError::Denied)) => {}
-            updated => drop(updated?),
-        }
-        self.known.lock().has_watches = true;
-        Ok(())
     }
 
     /// The properties of the stream. Asks the server if the last check is too old.
@@ -387,9 +329,9 @@ impl Stream {
         self.known.lock().is_in_files
     }
 
-    /// Whether the stream needs [reminders](super::reminders), and this host may write their markers now.
+    /// Whether the stream needs [reminders](super::reminders).
     pub(super) fn takes_reminders(&self) -> bool {
-        self.is_in_files() && self.has_markers() && !self.older_hosts.are_known()
+        self.is_in_files() && self.has_markers()
     }
 
     /// When the stream was created, as of the last check.
@@ -566,13 +508,13 @@ impl Stream {
         expected: Option<u64>,
     ) -> Result<bool, Failure> {
         let mut known = self.current(connection).await;
-        // A host that has just started does not know yet whether it may enable markers.
-        if known.markers == Markers::Off && !self.older_hosts.are_found().await {
+        // An earlier attempt to enable markers may have failed.
+        if known.markers == Markers::Off {
             self.enable_markers(connection).await;
             known = *self.known.lock();
         }
 
-        if known.markers == Markers::On && !self.older_hosts.are_known() {
+        if known.markers == Markers::On {
             let mut headers = marker(None);
             if let Some(sequence) = expected {
                 headers.insert(EXPECTED, sequence.to_string());
@@ -619,7 +561,7 @@ impl Stream {
 }
 
 /// Changes the settings of a stream for markers. A `subject_delete_marker_ttl` that an operator has chosen stays.
-fn set_markers(config: &mut serde_json::Map<String, serde_json::Value>, is_on: bool) {
+fn set_markers(config: &mut serde_json::Map<String, serde_json::Value>) {
     const SETTING: &str = "subject_delete_marker_ttl";
     let number = |key| {
         config
@@ -630,11 +572,7 @@ fn set_markers(config: &mut serde_json::Map<String, serde_json::Value>, is_on: b
     let ttl = number(SETTING);
     let is_replicated = number("num_replicas") > 1;
     if ttl == 0 || ttl == nanos(MARKER_TTL) {
-        let ttl = if is_on && !is_replicated {
-            nanos(MARKER_TTL)
-        } else {
-            0
-        };
+        let ttl = if is_replicated { 0 } else { nanos(MARKER_TTL) };
         config.insert(SETTING.to_owned(), ttl.into());
     }
     config.insert("allow_msg_ttl".to_owned(), true.into());
@@ -642,11 +580,7 @@ fn set_markers(config: &mut serde_json::Map<String, serde_json::Value>, is_on: b
         .get_mut("metadata")
         .and_then(serde_json::Value::as_object_mut)
     {
-        if is_on {
-            entries.insert(MARKED.to_owned(), "true".into());
-        } else {
-            entries.remove(MARKED);
-        }
+        entries.insert(MARKED.to_owned(), "true".into());
     }
 }
 

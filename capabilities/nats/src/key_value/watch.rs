@@ -107,7 +107,6 @@ impl WatchMember {
             "inactive_threshold": nanos(MARK_AGE_MAX),
         });
         let pull = Pull::begin(connection, stream.name(), &self.consumer, &config, AHEAD_MAX).await?;
-        stream.announce_watch(&pull.connection).await?;
         Ok(Member { stream, pull })
     }
 

@@ -130,7 +130,7 @@ impl JetStreamMessaging {
             .map(|subject| Scope::shared().below(root.as_ref()).with_root(subject))
             .collect();
 
-        let streams = Arc::new(Streams::new(stream.clone(), options.older_hosts.clone()));
+        let streams = Arc::new(Streams::new(stream.clone()));
         let set_up = {
             let streams = streams.clone();
             move |connection: Connection| {

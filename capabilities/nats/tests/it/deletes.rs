@@ -1,12 +1,10 @@
 //! Deleted keys stay deleted, and listings leave them out.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
 use weft_capabilities::{KeyUpdate, KeyValue, Swap, Watch, conformance};
-use weft_nats::OlderHosts;
 use weft_servers::eventually;
 
 use super::*;
@@ -16,11 +14,13 @@ const NARROW_USER: &str = r#"no_auth_user: wide
     authorization { users: [{ user: wide, password: p },
         { user: narrow, password: p, permissions: { publish: { deny: "$JS.API.CONSUMER.>" } } }] }"#;
 
-pub(crate) fn beside_older_hosts(server: &Nats) -> NatsOptions {
-    NatsOptions {
-        older_hosts: OlderHosts::new(|| Some(true)),
-        ..NatsOptions::new(server.url())
-    }
+/// Creates the default bucket without the settings for markers. With a `history` above 1, it can never have them.
+pub(crate) async fn create_plain_bucket(server: &Nats, history: u64) {
+    let config = json!({
+        "name": "KV_weft", "subjects": ["$KV.weft.>"], "max_msgs_per_subject": history, "allow_direct": true, "allow_rollup_hdrs": true,
+    });
+    let created = ask(&bare(server).await, "STREAM.CREATE.KV_weft", config).await;
+    assert!(created["error"].is_null(), "{created}");
 }
 
 async fn listed(store: &dyn KeyValue) -> Vec<String> {
@@ -35,34 +35,20 @@ async fn messages(server: &Nats) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_purged_while_older_hosts_are_present_and_in_a_bucket_with_a_history() {
-    let server = Nats::start_with_jetstream("");
-    let are_present = Arc::new(AtomicBool::new(true));
-    let asked = are_present.clone();
-    let store = open(&NatsOptions {
-        older_hosts: OlderHosts::new(move || Some(asked.load(Relaxed))),
-        ..NatsOptions::new(server.url())
-    });
-    let messages_after_delete = async |store: &NatsKeyValue| {
+async fn stored_bucket_without_markers_gets_them_unless_it_has_a_history() {
+    for (history, markers) in [(1, 1), (5, 0)] {
+        let server = Nats::start_with_jetstream("");
+        create_plain_bucket(&server, history).await;
+        let store = open_at(server.url());
+
         for value in ["old", "new"] {
             store.set(&bucket(), "k", value.into()).await.unwrap();
         }
         store.delete(&bucket(), "k").await.unwrap();
-        assert!(listed(store).await.is_empty());
-        messages(&server).await
-    };
-    assert_eq!(messages_after_delete(&store).await, 0);
-    are_present.store(false, Relaxed);
-    eventually("a delete leaves a marker", async || {
-        messages_after_delete(&store).await == 1
-    })
-    .await;
 
-    let client = bare(&server).await;
-    ask(&client, "STREAM.DELETE.KV_weft", json!({})).await;
-    let config = json!({ "name": "KV_weft", "subjects": ["$KV.weft.>"], "max_msgs_per_subject": 5 });
-    ask(&client, "STREAM.CREATE.KV_weft", config).await;
-    assert_eq!(messages_after_delete(&open_at(server.url())).await, 0);
+        assert!(listed(&store).await.is_empty());
+        assert_eq!(messages(&server).await, markers, "history of {history}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,34 +83,6 @@ async fn listing_has_every_key_although_all_are_being_overwritten() {
         () = writes => {}
         () = listings => {}
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn markers_are_turned_off_and_purged_when_an_older_host_joins() {
-    let server = Nats::start_with_jetstream("");
-    let are_present = Arc::new(AtomicBool::new(false));
-    let asked = are_present.clone();
-    let store = open(&NatsOptions {
-        older_hosts: OlderHosts::new(move || Some(asked.load(Relaxed))),
-        ..NatsOptions::new(server.url())
-    });
-    store.set(&bucket(), "k", "v".into()).await.unwrap();
-    let client = bare(&server).await;
-    let has_setting = async || {
-        let info = ask(&client, "STREAM.INFO.KV_weft", json!({})).await;
-        info["config"].get("subject_delete_marker_ttl").is_some()
-    };
-    assert!(has_setting().await);
-    store.delete(&bucket(), "k").await.unwrap();
-    assert_eq!(messages(&server).await, 1);
-    let purges = client.subscribe("$JS.API.STREAM.PURGE.KV_weft").await;
-    client.flush().await.unwrap();
-    are_present.store(true, Relaxed);
-    eventually("the setting is removed", async || !has_setting().await).await;
-    eventually("the marker is gone", async || messages(&server).await == 0).await;
-    // A marker that has only expired would have misled the older host meanwhile.
-    let purge = tokio::time::timeout(LONG, futures::StreamExt::next(&mut purges.unwrap())).await;
-    assert!(purge.unwrap().is_some());
 }
 
 /// Regression test: a listing continued with a consumer that counted the messages of an abandoned pull as delivered.

@@ -67,14 +67,15 @@ async fn key_watches() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nats_watch_redelivers_changes_until_handled_even_after_a_pause() {
-    redelivers_changes(|server| NatsOptions::new(server.url()), 1).await;
-    redelivers_changes(crate::deletes::beside_older_hosts, 0).await;
+    redelivers_changes(1, 1).await;
+    redelivers_changes(2, 0).await;
 }
 
 /// `markers` is the number of messages that a delete leaves while no key is watched.
-async fn redelivers_changes(options: fn(&Nats) -> NatsOptions, markers: usize) {
+async fn redelivers_changes(history: u64, markers: usize) {
     let server = Nats::start_with_jetstream("");
-    let store = open(&options(&server));
+    crate::deletes::create_plain_bucket(&server, history).await;
+    let store = open_at(server.url());
     let watch = async || store.watch(&bucket(), Watch::new("", "g")).await.unwrap();
     let next = async |changes: &mut Changes| {
         let change = tokio::time::timeout(LONG, changes.next()).await;
@@ -122,7 +123,7 @@ async fn redelivers_changes(options: fn(&Nats) -> NatsOptions, markers: usize) {
         "the key and the marker or tombstone"
     );
     // Another host finds out that keys are watched.
-    let other = open(&options(&server));
+    let other = open_at(server.url());
     other.delete(&bucket(), "l").await.unwrap();
     let change = next(&mut changes).await;
     assert_eq!((change.key.as_str(), change.value.is_some()), ("l", false));
@@ -475,7 +476,8 @@ async fn nats_increment_accepts_the_same_number_texts_as_other_backends() {
 async fn deleted_key_is_not_read_from_a_lagging_mirror() {
     const KEYS: usize = 20;
     let server = Nats::start_with_jetstream("");
-    let store = open(&crate::deletes::beside_older_hosts(&server));
+    crate::deletes::create_plain_bucket(&server, 2).await;
+    let store = open_at(server.url());
     for n in 0..KEYS {
         store.set(&bucket(), &n.to_string(), "v".into()).await.unwrap();
     }

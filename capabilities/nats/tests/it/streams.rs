@@ -9,7 +9,6 @@ use weft_nats::{JetStreamMessaging, StreamOptions};
 use weft_servers::eventually;
 
 use super::*;
-use crate::deletes::beside_older_hosts;
 
 fn app(name: &str) -> Scope {
     Scope::scoped("default", name)
@@ -72,12 +71,15 @@ async fn streams_claim_the_subjects_of_their_apps_and_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stream_has_the_subjects_of_all_apps_for_older_hosts_and_keeps_them() {
+async fn stored_stream_with_the_subjects_of_all_apps_keeps_them() {
     let server = Nats::start_with_jetstream("");
-    provider(&beside_older_hosts(&server), "weft", "a")
-        .check()
-        .await
-        .unwrap();
+    let of_all_apps = StreamOptions {
+        name: "weft".to_owned(),
+        subjects: vec!["a.>".to_owned()],
+        ..StreamOptions::default()
+    };
+    let stored = JetStreamMessaging::open(&NatsOptions::new(server.url()), of_all_apps).unwrap();
+    stored.check().await.unwrap();
     provider(&NatsOptions::new(server.url()), "weft", "b")
         .check()
         .await

@@ -70,7 +70,7 @@ async fn ttls_survive_a_restart_and_a_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expired_keys_leave_the_file_without_further_writes_and_older_versions_can_open_it_again() {
+async fn expired_keys_leave_the_file_without_further_writes() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("store");
     let store = open(&path).unwrap();
@@ -82,7 +82,7 @@ async fn expired_keys_leave_the_file_without_further_writes_and_older_versions_c
     }
     drop(store);
     let until = Instant::now() + Duration::from_secs(60);
-    while format_and_len(&path) != (1, 1) {
+    while format_and_len(&path) != (2, 1) {
         assert!(Instant::now() < until, "{:?}", format_and_len(&path));
         let _store = open(&path).unwrap();
         tokio::time::sleep(Duration::from_millis(300)).await;

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::options::TEXT_LEN_MAX;
 use super::pattern;
 use crate::fault::FaultKind;
-use crate::release::Release::{V0_3, V0_4};
 use crate::text::excerpt;
 use crate::units::duration_text;
 use crate::yaml::reader::Reader;
@@ -50,32 +49,27 @@ pub(super) static CORS: Object = Object {
     keys: &[
         required(
             "origins",
-            V0_3,
             "Allowed origins, such as `https://app.example.com` or `https://*.example.com`, or `*` for all.",
             TEXTS,
         ),
         optional(
             "methods",
-            V0_3,
             "Allowed methods. Default: all methods of the route.",
             Shape::List(&Shape::Method),
         ),
-        optional("headers", V0_3, "Allowed request headers. Default: all.", TEXTS),
+        optional("headers", "Allowed request headers. Default: all.", TEXTS),
         optional(
             "exposeHeaders",
-            V0_3,
             "Response headers that scripts may read, besides the standard headers.",
             TEXTS,
         ),
         optional(
             "credentials",
-            V0_3,
             "Allow requests with cookies. Default: false.",
             Shape::Bool,
         ),
         optional(
             "maxAge",
-            V0_3,
             "How long a browser may remember the answer to a preflight request. Default: 10m.",
             Shape::Duration(MAX_AGES),
         ),
@@ -160,14 +154,12 @@ pub(super) static RATE_LIMIT: Object = Object {
     keys: &[
         required(
             "requests",
-            V0_3,
             "Most requests of one client in each period. Each host counts separately.",
             Shape::Count(REQUESTS),
         ),
-        required("per", V0_3, "Length of the period.", Shape::Duration(PERIODS)),
+        required("per", "Length of the period.", Shape::Duration(PERIODS)),
         optional(
             "by",
-            V0_3,
             "What identifies a client: `address`, `header:NAME` or `claim:NAME`. Default: `address`.",
             Shape::Pattern {
                 pattern: "^(address|(header|claim):.+)$",
@@ -242,8 +234,8 @@ impl fmt::Display for LimitKey {
     }
 }
 
-/// The first issuer of a route that requires claims. A host of Weft 0.3 knows neither claims nor further issuers, so it rejects
-/// every token. If it rejected the record instead, a wider route would serve the guarded paths.
+/// The first issuer in every stored route that requires claims. It is a placeholder, and **must be filtered out**, or it would be an
+/// accepted issuer. Its text is part of the format.
 const NO_ISSUER: &str = "(none, because this route needs Weft 0.4)";
 
 /// The tokens that the requests of a route must carry.
@@ -268,25 +260,21 @@ pub(super) static JWT: Object = Object {
     keys: &[
         required(
             "issuer",
-            V0_3,
             "Exact value of the claim `iss`, or a list of values whose keys are all in `jwks`.",
             TEXTS,
         ),
         optional(
             "audience",
-            V0_3,
             "Accepted value of the claim `aud`, or a list of values. Default: only tokens without `aud` are accepted.",
             TEXTS,
         ),
         optional(
             "claims",
-            V0_4,
             "Claims that a token must have, each with its accepted value or a list of such values.",
             Shape::Map(&TEXTS),
         ),
         required(
             "jwks",
-            V0_3,
             "URL of the issuer's public keys, as a JSON Web Key Set.",
             TEXT,
         ),
@@ -396,7 +384,7 @@ fn header_name(text: &str) -> Result<String, String> {
 
 /// Converts an origin to the form in which browsers send it: in lower case, without a default port or a final slash.
 fn origin(text: &str) -> Result<String, String> {
-    let lower = text.strip_suffix('/').unwrap_or(text).to_ascii_lowercase();
+    let lower = text.trim_suffix('/').to_ascii_lowercase();
     let normal = lower.split_once("://").and_then(|(scheme, authority)| {
         pattern::header_name(scheme)?;
         Some(match host_and_port(authority)? {

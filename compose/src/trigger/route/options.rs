@@ -10,7 +10,6 @@ use super::guards::{self, Cors, Jwt, LimitKey, RateLimit, server_of};
 use super::response_headers;
 use crate::fault::FaultKind;
 use crate::mount::{Mount, is_normal};
-use crate::release::Release::V0_3;
 use crate::trigger::differing;
 use crate::units::{duration_text, size_text};
 use crate::yaml::reader::Reader;
@@ -234,25 +233,21 @@ pub(super) static PUSH: Object = Object {
     keys: &[
         optional(
             "connections",
-            V0_3,
             "Most connections that the app holds on one host. Default: 50000.",
             Shape::Count(CONNECTIONS),
         ),
         optional(
             "messageSize",
-            V0_3,
             "Longest message that a client may send. Default: 1MiB.",
             Shape::Size(MESSAGE_BYTES),
         ),
         optional(
             "subjects",
-            V0_3,
             "Most subjects that one connection follows. Default: 32.",
             Shape::Count(SUBJECTS),
         ),
         optional(
             "ping",
-            V0_3,
             "Time between two pings. Default: 25s.",
             Shape::Duration(PINGS),
         ),

@@ -69,7 +69,7 @@ pub(crate) fn before_patterns(text: &str) -> Option<String> {
 
 /// The canonical, lower-case form of a route's host; `None` if it is invalid.
 pub(crate) fn host(text: &str) -> Option<String> {
-    is_host_name(text.strip_prefix("*.").unwrap_or(text)).then(|| text.to_ascii_lowercase())
+    is_host_name(text.trim_prefix("*.")).then(|| text.to_ascii_lowercase())
 }
 
 /// The canonical form of a route's path, without a slash at its end; `None` if it is invalid.

@@ -374,24 +374,14 @@ impl AdminClient {
         }
     }
 
-    /// The members of a joined lattice. Hosts up to Weft 0.4 have none, and do not know the request.
+    /// The members of a joined lattice.
     pub(crate) fn members(&self) -> Result<weft_api::Members, Failure> {
-        match self.send(&weft_api::ops::LIST_MEMBERS.request()) {
-            Err(unknown) if unknown.exit == Exit::Input => Ok(weft_api::Members::default()),
-            answer => answer,
-        }
+        self.send(&weft_api::ops::LIST_MEMBERS.request())
     }
 
     /// The problems of the lattice.
     pub(crate) fn problems(&self) -> Result<weft_api::problems::Problems, Failure> {
-        self.runtime.block_on(async {
-            let connection = OnceCell::new();
-            let problems = super::problems::fetch(&self.endpoint, &connection).await;
-            if let Some(connection) = connection.into_inner() {
-                connection.close().await;
-            }
-            problems
-        })
+        self.send(&weft_api::ops::LIST_PROBLEMS.request())
     }
 
     /// Uploads a component. The upload is split into chunks if each request must fit into one NATS message.

@@ -21,16 +21,14 @@ pub(crate) fn wait_until_applied(client: &AdminClient, index: u64, output: Outpu
     let started = Instant::now();
     let mut told = None::<(String, Instant)>;
     loop {
+        let request = ops::AWAIT_APPLIED.query(&AppliedQuery { index });
         let Applied {
             pending,
             unable,
             unreachable,
-        } = match client.get_with_retries(&ops::AWAIT_APPLIED.query(&AppliedQuery { index })) {
-            Ok(applied) => applied,
-            // Hosts of older versions lack this route, and refuse it to clients of one namespace.
-            Err(failure) if failure.exit == Exit::Input => return Ok(()),
-            Err(failure) => return Err(unconfirmed(&failure)),
-        };
+        } = client
+            .get_with_retries(&request)
+            .map_err(|failure| unconfirmed(&failure))?;
 
         // A host withdraws its refusal a moment after it has taken the records of an import.
         if pending.is_empty() && !unable.is_empty() && started.elapsed() < REFUSAL_WAIT {

@@ -5,7 +5,6 @@ pub(crate) mod artifacts;
 pub(crate) mod delete;
 mod hosts;
 pub(crate) mod link;
-mod older_leader;
 pub(crate) mod plan;
 pub(crate) mod push;
 mod pushed;

@@ -1,15 +1,16 @@
 //! Compatibility with released builds: later builds open the data that a released one wrote, and keep serving programs
-//! that were written against it. `tests/released` has a folder for each such build, named by its commit, with the
+//! that were written against the last one. `tests/released` has a folder for each such build, named by its commit, with the
 //! script that made it.
 
 pub(crate) mod data;
 mod formats;
 mod joined;
 mod lattices;
-pub(crate) mod older_hosts;
+mod older_hosts;
 mod operations;
 mod programs;
 mod schema;
+mod stores;
 mod triggers;
 
 use std::path::{Path, PathBuf};
@@ -26,8 +27,13 @@ pub(crate) fn releases() -> Vec<PathBuf> {
     folders
 }
 
+/// The folder of the last release, whose programs must keep working.
+fn last_release() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/f9c6442a")
+}
+
 /// The folders of the releases that have the file or folder `name`.
-fn releases_with(name: &str) -> Vec<PathBuf> {
+pub(crate) fn releases_with(name: &str) -> Vec<PathBuf> {
     let mut found = releases();
     found.retain(|release| release.join(name).exists());
     assert!(!found.is_empty(), "no release has {name}");

@@ -139,14 +139,9 @@ pub(crate) fn command() -> Command {
     command
 }
 
-/// The commits of the releases whose programs tests run. `cargo xtask setup releases` builds them.
-pub(crate) const RELEASE_0_3: &str = "0108790a";
-pub(crate) const RELEASE_0_4: &str = "56a7b851";
-pub(crate) const RELEASE_0_5: &str = "eb12a7ca";
-
-/// The `weft` of a released commit, with the settings of [`command`].
-pub(crate) fn released_command(commit: &str) -> Command {
-    let mut released = Command::new(weft_servers::program("releases", &format!("weft-{commit}")));
+/// The `weft` of the last release, with the settings of [`command`]. `cargo xtask setup releases` builds it.
+pub(crate) fn released_command() -> Command {
+    let mut released = Command::new(weft_servers::program("releases", "weft-released"));
     released.envs(
         command()
             .get_envs()

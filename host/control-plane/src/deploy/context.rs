@@ -7,7 +7,6 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use weft_compose::AppName;
 use weft_compose::deploy::{Claims, CurrentApp};
-use weft_compose::release::Requirement;
 use weft_http::HttpClient;
 use weft_lattice::control::{ControlStore, Entry, Index, ReadError};
 use weft_observability::HostMetrics;
@@ -104,13 +103,4 @@ impl Context {
     pub(super) async fn records(&self, prefixes: &[&str]) -> Result<(Vec<Entry>, Index), ReadError> {
         read_all(&*self.records.0, prefixes).await
     }
-}
-
-/// Rejects a change while a host does not meet `requirement`.
-pub(super) fn require(
-    mesh: Option<&dyn LatticeView>,
-    requirement: impl Into<Requirement>,
-) -> Result<(), DeployError> {
-    let checked = mesh.map_or(Ok(()), |mesh| mesh.require(requirement));
-    checked.map_err(DeployError::refused)
 }

@@ -5,11 +5,10 @@ use weft_compose::diff::Sign;
 use weft_compose::encoding::encode;
 use weft_compose::injection::FaultRecord;
 use weft_compose::platform::{self, Need, Service};
-use weft_compose::release::Feature;
 use weft_compose::units::duration_text;
 use weft_compose::{ActorName, InterfacePattern, key};
 
-use super::{Context, DeployError, Deployed, Deployer, require, surroundings};
+use super::{Context, DeployError, Deployed, Deployer, surroundings};
 use crate::desired::Desired;
 
 /// The most faults of one app. Each request is compared with the headers of all faults.
@@ -21,7 +20,6 @@ impl Deployer {
     /// # Errors
     /// [`DeployError`]; nothing was changed.
     pub async fn put_fault(&self, fault: &FaultRecord) -> Result<Deployed, DeployError> {
-        require(self.context.mesh(), Feature::InjectedFaults)?;
         let desired = self.desired().await?;
         let key = key::fault(&fault.actor, &fault.interface);
         check_interface(&self.context, fault, &desired).await?;

@@ -53,7 +53,7 @@ pub(super) async fn new_homes(
         let chosen = match before {
             // A deleted provider leaves its files behind, so it returns to its previous home when it is deployed
             // again.
-            Some(before) if !is_deployed => mesh.homes().check_home_is_known(before).map(|()| before.clone()),
+            Some(before) if !is_deployed => Ok(before.clone()),
             _ => {
                 let regions = AppRegions {
                     homes: mesh.homes(),

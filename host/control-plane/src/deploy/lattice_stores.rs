@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
 use weft_compose::policy::Limit;
-use weft_compose::release::Feature;
 use weft_compose::{Capability, ProviderRecord};
 use weft_observability::step;
 use weft_observability::trace::step::traced_as;
 use weft_providers::lattice_store::{CatalogEntry, LatticeStore, NO_LATTICE, REPLICAS, reserved_bytes};
 
-use super::{DeployError, Deployer, require};
+use super::{DeployError, Deployer};
 use crate::desired::Desired;
 use crate::mesh::LatticeView;
 
@@ -101,7 +100,6 @@ impl Deployer {
         let Some(first) = records.iter().find(|record| record.uses_lattice_servers()) else {
             return Ok(Vec::new());
         };
-        require(self.context.mesh(), Feature::LatticeStores)?;
 
         let servers = self.context.mesh.as_ref().and_then(|mesh| mesh.servers());
         let stores = Vec::from_iter(

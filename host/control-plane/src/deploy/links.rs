@@ -10,7 +10,7 @@ use weft_runtime::link::check::Exporter;
 
 use super::check::{check_custom, check_import, is_selected_by_host, no_http_handler, unselectable_link};
 use super::review::{Proposal, Revision};
-use super::{Context, DeployError, Deployed, Deployer, require, review, surroundings};
+use super::{Context, DeployError, Deployed, Deployer, review, surroundings};
 use crate::desired::Desired;
 
 impl Deployer {
@@ -29,9 +29,6 @@ impl Deployer {
         if !desired.allows(&actor.app_name(), &target) {
             let refused = FaultKind::not_allowed(actor, target.name().unwrap_or_default());
             return Err(DeployError::Refused(refused));
-        }
-        if let Some(feature) = target.feature(interface) {
-            require(self.context.mesh(), feature)?;
         }
 
         if !interface.is_default()

@@ -5,10 +5,9 @@ use weft_compose::diff::Sign;
 use weft_compose::encoding::{decode, encode};
 use weft_compose::key;
 use weft_compose::policy::PolicyRecord;
-use weft_compose::release::Feature;
 use weft_lattice::control::CommitError;
 
-use super::{DeployError, Deployed, Deployer, TRIES_MAX, require};
+use super::{DeployError, Deployed, Deployer, TRIES_MAX};
 
 impl Deployer {
     /// Applies `edit` to the policy of a namespace. `edit` returns a description of each change that it has made.
@@ -21,7 +20,6 @@ impl Deployer {
         by: &str,
         edit: impl Fn(&mut PolicyRecord) -> Result<Vec<String>, String>,
     ) -> Result<Deployed, DeployError> {
-        require(self.context.mesh(), Feature::Policies)?;
         let key = key::policy(namespace);
 
         let mut tries = 1;

@@ -18,7 +18,6 @@ use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{Change, Claims, CurrentApp};
 use weft_compose::encoding::decode;
 use weft_compose::journal::CALLERS;
-use weft_compose::release::Feature;
 use weft_compose::{
     ActorName, ActorRecord, AppName, LinkRecord, LinkTarget, ProviderName, ProviderRecord, key,
 };
@@ -31,7 +30,7 @@ use weft_runtime::link::check::Misfit;
 use weft_runtime::snapshot::Snapshot;
 
 use self::deleted::DeletedApp;
-use super::{Context, DeployError, DeployOptions, Deployed, Deployer, TRIES_MAX, require};
+use super::{Context, DeployError, DeployOptions, Deployed, Deployer, TRIES_MAX};
 use crate::desired::Desired;
 use crate::link_fit::{Caller, Descriptions, Target};
 
@@ -161,7 +160,6 @@ pub(super) struct Review {
     doubtful: BTreeSet<String>,
     /// The callers and jobs that would fail.
     broken: BTreeSet<String>,
-    needs_conversions: bool,
     /// A link between the app's own actors that gives wrong results if its two ends have different revisions.
     pub(super) mixed_actors: Option<String>,
     /// A link to the app's own provider that gives wrong results until the provider's process is replaced.
@@ -447,20 +445,6 @@ pub(super) async fn review(
         if let Some((key, value)) = former.entry(proposal.app) {
             fence.deletes.retain(|deleted| *deleted != key);
             fence.puts.push((key, value));
-        }
-
-        if review.needs_conversions {
-            require(context.mesh(), Feature::Conversions)?;
-            let departed = context
-                .mesh
-                .as_ref()
-                .and_then(|mesh| mesh.lowest_departed_level());
-            if departed.is_some_and(|level| !Feature::Conversions.is_known_at(level)) {
-                return Err(DeployError::refused(
-                    "a host that does not support calls between different versions of an interface has just left, and may be \
-                     restarting: update that host first, or try again in 5 minutes",
-                ));
-            }
         }
 
         Ok(Review { fence, ..review })

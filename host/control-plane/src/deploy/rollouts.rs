@@ -10,7 +10,6 @@ use weft_compose::capability::is_server;
 use weft_compose::deploy::revision::with_digest;
 use weft_compose::deploy::{Change, Claims, CurrentApp, keep_canary_files, rollout};
 use weft_compose::manifest::Provider;
-use weft_compose::release::Feature;
 use weft_compose::rollout::{Phase, RolloutRecord};
 use weft_compose::{AppName, LinkTarget, Manifest, ProviderRecord};
 use weft_providers::health::HealthState;
@@ -19,8 +18,8 @@ use weft_runtime::artifact::lazy::LazyComponent;
 use super::review::{Proposal, Review, Revision};
 use super::start_ups::StartUps;
 use super::{
-    Context, DeployError, DeployOptions, Deployed, Deployer, artifacts, homes, placements, require, review,
-    schema, surroundings,
+    Context, DeployError, DeployOptions, Deployed, Deployer, artifacts, homes, placements, review, schema,
+    surroundings,
 };
 use crate::desired::Desired;
 use crate::mesh::LatticeView;
@@ -53,8 +52,7 @@ impl Deployer {
         options: &DeployOptions,
     ) -> bool {
         let is_asked_for = manifest.needs_rollout() || options.paused;
-        let is_supported = require(self.context.mesh(), Feature::Rollouts).is_ok();
-        if options.immediate || !is_supported || !desired.apps.contains_key(&manifest.app.value) {
+        if options.immediate || !desired.apps.contains_key(&manifest.app.value) {
             return false;
         }
 
@@ -324,7 +322,7 @@ pub(super) fn must_separate_revisions(
 ) -> Result<bool, DeployError> {
     let has_other_hosts = mesh.is_some_and(|mesh| mesh.members().len() > 1);
     let actors = review.mixed_actors.as_ref().filter(|_| has_other_hosts);
-    let can_roll_out = !options.immediate && require(mesh, Feature::Rollouts).is_ok();
+    let can_roll_out = !options.immediate;
     let (moved, reason) = match (&review.mixed_provider, actors) {
         (Some(moved), _) => (
             moved,

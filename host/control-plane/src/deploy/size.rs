@@ -1,4 +1,4 @@
-//! Keeps changes within one transaction, whose limit cannot be raised because released hosts decode no larger one.
+//! Keeps changes within one transaction, whose limit cannot be raised because hosts of the last release decode no larger one.
 
 use weft_compose::AppName;
 use weft_compose::deploy::Change;

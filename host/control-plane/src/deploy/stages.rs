@@ -19,7 +19,6 @@ use weft_capabilities::sql::replication::LAG_MAX;
 use weft_compose::deploy::revision::NewRevision;
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{Change, Claims, CurrentApp, Stored, difference};
-use weft_compose::release::Feature;
 use weft_compose::{AppName, HostName, Manifest};
 use weft_runtime::artifact::lazy::LazyComponent;
 
@@ -29,8 +28,8 @@ use super::schema::Migrated;
 use super::start_ups::StartUps;
 use super::{
     Context, DeployError, DeployOptions, Deployed, Deployer, LOCK_WAIT, Planned, abandoned, artifacts,
-    buckets, homes, placements, require, review, rollouts, routes, size, standbys, start_ups, static_files,
-    stores, surroundings, variables,
+    buckets, homes, placements, review, rollouts, routes, size, standbys, start_ups, static_files, stores,
+    surroundings, variables,
 };
 use crate::desired::Desired;
 use crate::mesh::LatticeView;
@@ -123,7 +122,7 @@ impl Deployer {
             routes::check_new_keys(&self.context, manifest, &desired).await?;
         }
         let homes = homes::new_homes(self.context.mesh(), manifest, &desired).await?;
-        surroundings::check_versions(self.context.mesh(), manifest, components, options)?;
+        surroundings::check_versions(self.context.mesh(), manifest, components)?;
 
         let digests = components
             .iter()
@@ -236,8 +235,7 @@ impl Deployer {
             })
             .await?;
         if change.rollout.is_none() && !self.precompile(&change, &draft.desired).await {
-            draft.needs_rollout =
-                !options.immediate && require(self.context.mesh(), Feature::Rollouts).is_ok();
+            draft.needs_rollout = !options.immediate;
         }
         Ok(())
     }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use weft_compose::release::Feature;
 use weft_compose::text::listed_up_to;
 use weft_compose::{FaultKind, Manifest, RouteRecord};
 use weft_engine::component::ComponentBytes;
@@ -12,9 +11,8 @@ use weft_runtime::artifact::Components;
 use weft_runtime::artifact::lazy::LazyComponent;
 use weft_web::files::{Immutable, RuleFile, Site};
 
-use super::{Context, DeployError, artifacts, require};
+use super::{Context, DeployError, artifacts};
 use crate::desired::Desired;
-use crate::mesh::LatticeView;
 
 /// The most files that one warning names.
 const NAMED_MAX: usize = 20;
@@ -82,7 +80,7 @@ pub(super) async fn file_warnings(
             continue;
         };
 
-        let mut found = ineffective_rules(context.mesh(), route, &site);
+        let mut found = ineffective_rules(route, &site);
         found.extend(patterns(route).into_iter().flatten().filter_map(|pattern| {
             let alone = Immutable::new(Some(std::slice::from_ref(&pattern))).ok()?;
             (!site.has_any(&alone))
@@ -125,21 +123,15 @@ pub(super) async fn file_warnings(
     warnings
 }
 
-fn ineffective_rules(mesh: Option<&dyn LatticeView>, route: &RouteRecord, site: &Site) -> Vec<String> {
+fn ineffective_rules(route: &RouteRecord, site: &Site) -> Vec<String> {
     let mut found = Vec::new();
-    let older_host = require(mesh, Feature::SiteRules).err();
     for file in RuleFile::ALL {
         let name = file.name();
-        let mut rules = site.rules().filter(|(own, ..)| *own == file).peekable();
+        let mut rules = site.rules().filter(|(own, ..)| *own == file);
         if site.contains(name) {
             found.push(format!(
                 "{name} is served as a file and has no effect, because `files` is a digest: name the folder or its `oci://` \
                  reference instead"
-            ));
-        }
-        if let Some(((_, line, _), reason)) = rules.peek().zip(older_host.as_ref()) {
-            found.push(format!(
-                "{name}:{line}: some hosts ignore this rule and the following rules, because {reason}"
             ));
         }
         let repeats_route = |pattern: &str| {

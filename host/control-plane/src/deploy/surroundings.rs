@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use weft_compose::fault::Collector;
 use weft_compose::migration::{MigrationRecord, Step};
-use weft_compose::release::Feature;
 use weft_compose::trigger::DeclaredTrigger;
 use weft_compose::{ActorName, FaultKind, HostName, LinkTarget, Manifest};
 use weft_runtime::artifact::ArtifactError;
@@ -13,7 +12,7 @@ use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::check::{self, OtherActor};
 use super::regions::AppRegions;
-use super::{Context, DeployError, DeployOptions, order, require, routes, stores};
+use super::{Context, DeployError, DeployOptions, order, routes, stores};
 use crate::desired::Desired;
 use crate::mesh::LatticeView;
 
@@ -109,21 +108,15 @@ pub(super) fn check_versions(
     mesh: Option<&dyn LatticeView>,
     manifest: &Manifest,
     components: &BTreeMap<String, Arc<LazyComponent>>,
-    options: &DeployOptions,
 ) -> Result<(), DeployError> {
-    if mesh.is_none() {
-        return Ok(());
-    }
+    let Some(mesh) = mesh else { return Ok(()) };
+
     let of_components = components
         .values()
         .flat_map(|component| component.description.requirements());
-    let of_options = options.paused.then(|| Feature::Rollouts.into());
-    let mut all = manifest
-        .requirements()
-        .into_iter()
-        .chain(of_components)
-        .chain(of_options);
-    all.try_for_each(|requirement| require(mesh, requirement))
+    let mut all = manifest.requirements().into_iter().chain(of_components);
+    all.try_for_each(|requirement| mesh.require(requirement))
+        .map_err(DeployError::refused)
 }
 
 /// The warnings about a manifest among the deployed apps and the running hosts.

@@ -5,10 +5,9 @@ use weft_compose::diff::Sign;
 use weft_compose::encoding::encode;
 use weft_compose::key;
 use weft_compose::name::is_label;
-use weft_compose::release::Feature;
 use weft_compose::token::TokenRecord;
 
-use super::{DeployError, Deployed, Deployer, require};
+use super::{DeployError, Deployed, Deployer};
 
 /// Maximum number of tokens, because every host keeps all tokens in memory.
 const TOKENS_MAX: usize = 10_000;
@@ -27,11 +26,6 @@ impl Deployer {
             return refused(format!(
                 "a token's name must be 1 to {NAME_LEN_MAX} lower-case letters, digits or inner hyphens"
             ));
-        }
-
-        require(self.context.mesh(), Feature::Tokens)?;
-        if token.expiry.is_some() {
-            require(self.context.mesh(), Feature::ExpiringTokens)?;
         }
 
         let desired = self.desired().await?;

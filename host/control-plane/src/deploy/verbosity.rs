@@ -5,12 +5,11 @@ use std::time::Duration;
 use weft_compose::deploy::Change;
 use weft_compose::diff::Sign;
 use weft_compose::encoding::encode;
-use weft_compose::release::Feature;
 use weft_compose::units::duration_text;
 use weft_compose::verbosity::VerbosityRecord;
 use weft_compose::{AppName, key};
 
-use super::{DeployError, Deployed, Deployer, require};
+use super::{DeployError, Deployed, Deployer};
 
 impl Deployer {
     /// Stores `record`, which lasts for `duration` and replaces an earlier record of its app.
@@ -22,8 +21,6 @@ impl Deployer {
         record: &VerbosityRecord,
         duration: Duration,
     ) -> Result<Deployed, DeployError> {
-        require(self.context.mesh(), Feature::Verbosity)?;
-
         let mut change = Change::default();
         let effect = format!("{}, for {}", record.effect(), duration_text(duration));
         change.summary.push(Sign::Added, record.subject(), vec![effect]);

@@ -56,8 +56,7 @@ impl LatticeIdentity {
         drop(spawn_blocking(move || self.provenance.adopt()).await);
     }
 
-    /// Whether this host has applied the records of a controller whose folder is not a copy. A controller of Weft 0.3 can't
-    /// tell that about its folder, and reports no mount id.
+    /// Whether this host has applied the records of a controller whose folder is not a copy.
     fn follows_an_original(&self) -> bool {
         let (Some(mesh), origin) = (&self.mesh, self.control.origin()) else {
             return false;
@@ -69,7 +68,6 @@ impl LatticeIdentity {
                 && member.host.name != mesh.name.as_str()
                 && details.is_member
                 && !details.is_copy
-                && !details.mount_id.is_empty()
                 && details.store.as_ref() == Some(&origin.store)
                 && details.applied <= applied
         })

@@ -68,12 +68,6 @@ impl Evidence {
             ]
             .map(|(calls, errors, slow)| Counts { calls, errors, slow });
             let process = format!("{:.16}/{:x}", host.host, host.counters);
-            // Hosts of older versions have no id, so their names must stay whole.
-            let process = if host.counters == 0 {
-                host.host.clone()
-            } else {
-                process
-            };
             if self.processes.len() < PROCESSES_MAX || self.processes.contains_key(&process) {
                 self.processes.insert(process, counts);
             } else {

@@ -20,7 +20,7 @@ use crate::mesh::homes::{home_record, unrecorded_stores};
 struct Report {
     host: String,
     provider: String,
-    /// `None` if the host runs Weft 0.3 or older, or could not write the identity.
+    /// `None` if the host could not write the identity.
     store: Option<UnrecordedStore>,
 }
 

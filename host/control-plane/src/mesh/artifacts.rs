@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 use weft_api::protocol::HOST_TARGET;
-use weft_compose::release::Feature;
 use weft_engine::component::description::Description;
 use weft_engine::digest::Digest;
 use weft_lattice::artifact::ArtifactDigest;
@@ -82,11 +81,9 @@ impl Fetch for FetchFromHosts {
     fn describe(&self, digest: Digest) -> BoxFuture<'_, Option<Description>> {
         let mesh = &self.0;
         let members = mesh.members();
-        let able = members.iter().filter(|member| {
-            member.host.name != mesh.name.as_str()
-                && !member.is_lost()
-                && Feature::Conversions.is_known_at(member.details.level)
-        });
+        let able = members
+            .iter()
+            .filter(|member| member.host.name != mesh.name.as_str() && !member.is_lost());
         let deadline = Instant::now() + DESCRIPTION_WAIT;
         let ask = move |host: Address| async move {
             let reach = mesh.host(&host.host().parse().ok()?).reach()?;

@@ -11,8 +11,9 @@ use weft_api::protocol::{API, HOST_TARGET};
 use weft_api::{ApiRequest, Problem};
 use weft_compose::HostName;
 use weft_ingress::lattice_http::{send, whole};
-use weft_lattice::rpc::{Call, Candidate, Locality};
-use weft_lattice::subject::HOST_NAMESPACE;
+use weft_lattice::rpc::{Call, Candidate, Client, Locality};
+use weft_lattice::stream::Streams;
+use weft_lattice::subject::{Address, HOST_NAMESPACE};
 use weft_runtime::group::{GroupClient, HostGroup};
 
 use super::{Member, Mesh};
@@ -59,18 +60,27 @@ impl Peers<'_> {
         request: &ApiRequest<T>,
     ) -> Option<T> {
         let joined = self.mesh.joined.load_full()?;
+        self.ask_address(joined.client(), &joined.streams, &run.host.address, request)
+            .await
+    }
+
+    /// Like [`Self::ask_run`], over connections that need not have joined the lattice yet.
+    pub(super) async fn ask_address<T: DeserializeOwned>(
+        self,
+        client: &Client,
+        streams: &Streams,
+        address: &Address,
+        request: &ApiRequest<T>,
+    ) -> Option<T> {
         let candidate = Candidate {
-            address: run.host.address.clone(),
+            address: address.clone(),
             place: Locality::default(),
             revision: 0,
         };
         let reach = GroupClient {
-            client: joined.client().clone(),
-            streams: joined.streams.clone(),
-            targets: joined
-                .client()
-                .targets(HOST_NAMESPACE, &[candidate], Vec::new())
-                .ok()?,
+            client: client.clone(),
+            streams: streams.clone(),
+            targets: client.targets(HOST_NAMESPACE, &[candidate], Vec::new()).ok()?,
             names: Default::default(),
         };
         serde_json::from_slice(&self.get(&reach, &request.uri).await?).ok()

@@ -18,7 +18,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::{Backoff, error_chain};
-use weft_compose::release::Feature;
 use weft_control::{NodeId, Peers, Status, Store};
 use weft_lattice::control::messages::{Records, RecordsReply, RecordsRequest};
 use weft_lattice::control::{ControlStore as _, Index, Relation, TakeOver};
@@ -237,13 +236,6 @@ impl<'a> Controllers<'a> {
         let own = &store.origin().store;
         let others = self.other_controllers();
         if !status.is_member() {
-            if let Some(old) = self.mesh.view().older_host(Feature::Controllers) {
-                return Some(format!(
-                    "this controller cannot join the others until all hosts run a version that supports multiple \
-                     controllers: update {old}"
-                ));
-            }
-
             if store.index() > Index(0) && store.origin().voters > 1 && !self.joins() {
                 return Some(
                     "none of the controllers of this host's control store can be reached: start them; only if all of \
@@ -344,7 +336,7 @@ impl<'a> Controllers<'a> {
     }
 
     /// Says that a message to another controller does not fit into a NATS message. That happens only if the limit was
-    /// lowered after the change was accepted, or if an older version accepted it.
+    /// lowered after the change was accepted, or if the stored change is from a release that did not check it.
     pub(super) fn oversized_message(self) -> Option<String> {
         let (at, len, len_max) = *self.mesh.faults.oversized.load_full()?;
         (at.elapsed() < OVERSIZED_SHOWN).then(|| {
@@ -483,10 +475,7 @@ impl<'a> Controllers<'a> {
             .filter(|member| member.details.is_member)
             .find_map(node)
         {
-            return match self.mesh.view().older_host(Feature::Controllers) {
-                Some(_) => NextStep::Wait,
-                None => NextStep::Join(NodeId(peer)),
-            };
+            return NextStep::Join(NodeId(peer));
         }
 
         // A lost controller may only be cut off, so this host must not start a second store.

@@ -26,7 +26,7 @@ pub struct Details {
     /// The version of Weft that it runs.
     #[serde(default)]
     pub version: String,
-    /// The git commit from which it was built. Versions up to 0.2 do not report it.
+    /// The git commit from which it was built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
     /// The commit of the control store that it has applied.
@@ -38,16 +38,16 @@ pub struct Details {
     /// How busy it is, in percent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub utilization: Option<u8>,
-    /// Whether it runs requests that began before its last change of providers. Versions up to 0.5 do not report it.
+    /// Whether it runs requests that began before its last change of providers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_earlier_requests: bool,
-    /// The number of components that it has yet to fetch and compile. Versions up to 0.4 do not report it.
+    /// The number of components that it has yet to fetch and compile.
     #[serde(default)]
     pub pending_components: usize,
-    /// The actors that are placed on it, but do not run there yet. `None` if their names are too long, and in versions up to 0.5.
+    /// The actors that are placed on it, but do not run there yet. `None` if their names are too long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_actors: Option<Vec<String>>,
-    /// The id of the control store that its records come from. Weft 0.1.0 does not report it.
+    /// The id of the control store that its records come from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
     /// The id of its copy of the control store, in hexadecimal, if it is a controller.
@@ -80,13 +80,13 @@ pub struct Details {
     /// Whether its data folder may be a copy, and it has not learned yet which lattice it belongs to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_copy: bool,
-    /// The mount id of its data folder. Versions up to 0.3 do not report it.
+    /// The mount id of its data folder.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub mount_id: String,
     /// The controller's store, if this host refuses its records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuses: Option<String>,
-    /// The longest message that its NATS server accepts. Versions up to 0.3 do not report it.
+    /// The longest message that its NATS server accepts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_payload: Option<usize>,
     /// Whether it will stop soon, and serves only until other hosts have taken its actors.
@@ -95,14 +95,13 @@ pub struct Details {
     /// Whether it stops because an essential task has panicked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_panicked: bool,
-    /// The applied index of a host that has not loaded the actors of its start. Such a host sends 0 as `applied`, which keeps
-    /// the calls of versions up to 0.4 away.
+    /// The applied index of a host that has not loaded the actors of its start. Such a host sends 0 as `applied`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starting_at: Option<u64>,
     /// Whether it has yet to compile, for the first time since its start, the actors that it would take over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_takeovers: bool,
-    /// The names in its certificates of `--tls`, if it listens for HTTPS. Versions up to 0.4 do not report them.
+    /// The names in its certificates of `--tls`, if it listens for HTTPS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_names: Option<Vec<String>>,
 }

@@ -12,7 +12,6 @@ use weft_compose::encoding::VERSION;
 use weft_compose::manifest::HostSelector;
 use weft_compose::placement::{TEMPORARY_LABEL, has_labels, region_of};
 use weft_compose::record::{HomeRecord, ProviderRecord};
-use weft_compose::release::Feature;
 use weft_compose::{HostName, ProviderName};
 use weft_providers::{data_path, has_data};
 
@@ -45,11 +44,6 @@ pub enum HomeError {
         "host `{0}` is drained and may stop at any time: choose another host, or run `weft uncordon {0}` if it stays"
     )]
     Drained(HostName),
-    /// This other host would not find the home.
-    #[error(
-        "{0} runs a version that supports embedded stores only on the controller: update that host first"
-    )]
-    OlderHost(String),
 }
 
 /// The record that `host` has the data of a provider.
@@ -90,8 +84,7 @@ impl Homes<'_> {
         }
     }
 
-    /// The first controller, which is the home of providers whose record names no host. In a lattice of Weft 0.1.0, it
-    /// is the only controller.
+    /// The first controller, which is the home of providers whose record names no host. The records of Weft 0.1 name none.
     pub(super) fn first_controller(self) -> Option<String> {
         let own = self.mesh.controller_status().map(|status| status.home);
         if let Some(own) = own {
@@ -167,7 +160,6 @@ impl Homes<'_> {
             }
         };
 
-        self.check_home_is_known(&chosen)?;
         check_not_drained(&chosen, desired)?;
         Ok(chosen)
     }
@@ -194,7 +186,6 @@ impl Homes<'_> {
         desired: &Desired,
         force: bool,
     ) -> Result<(), HomeError> {
-        self.check_home_is_known(host)?;
         if self.home_of(record.host.as_ref()).as_ref() == Some(host) {
             return Ok(());
         }
@@ -268,17 +259,6 @@ impl Homes<'_> {
             "host `{host}` is not in the lattice; the known hosts are {}",
             names.join(", ")
         )
-    }
-
-    /// Checks that the version of every host can find data on `host`.
-    ///
-    /// # Errors
-    /// Returns a message that names a host with an older version.
-    pub(crate) fn check_home_is_known(self, host: &HostName) -> Result<(), HomeError> {
-        match self.mesh.older_host(Feature::Homes) {
-            Some(old) if self.home_of(None).as_ref() != Some(host) => Err(HomeError::OlderHost(old)),
-            _ => Ok(()),
-        }
     }
 
     /// The number of providers that each home stores.

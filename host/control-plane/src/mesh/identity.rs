@@ -4,7 +4,7 @@
 //! a vote, and each would accept writes to its own files. The folder's lock cannot prevent that on two machines.
 //!
 //! Before a host announces itself, it asks on the subject of its name whether another process answers, and refuses to start
-//! if one does. That misses a process that is paused, cut off or of an older version, so the hosts also watch the member
+//! if one does. That misses a process that is paused or cut off, so the hosts also watch the member
 //! list: when two live processes with one name meet, the one that started later stops.
 
 use std::time::{Duration, Instant};

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use weft_api::protocol::{ADDRESS, ANY_NAMESPACE, ANY_TARGET};
 use weft_capabilities::{Backoff, error_chain};
-use weft_compose::release::Release;
+use weft_compose::release::{Release, UnsupportedHost};
 use weft_folder::provenance::FolderProvenance;
 use weft_lattice::artifact::Artifacts;
 use weft_lattice::envelope::{FailureKind, Standing};
@@ -138,6 +138,9 @@ pub enum JoinError {
     /// Another process has this host's identity.
     #[error(transparent)]
     Duplicate(DuplicateHost),
+    /// Other hosts run a version that is too old.
+    #[error("{}", .0.before_upgrade())]
+    Unsupported(UnsupportedHost),
     /// Membership could not be started.
     #[error(transparent)]
     Membership(#[from] MembershipError),
@@ -193,6 +196,9 @@ impl Mesh {
         );
         if let Some(duplicate) = self.identity().find_duplicate(&client).await? {
             return Err(JoinError::Duplicate(duplicate));
+        }
+        if let Some(unsupported) = self.find_unsupported(&client, &streams).await {
+            return Err(JoinError::Unsupported(unsupported));
         }
 
         let _ = links.service.address.set(address.to_string());
@@ -370,9 +376,7 @@ impl Mesh {
         let controllers = self.controllers().status();
 
         let mut conditions = progress.all_conditions();
-        if !self.view().reports_as_released() {
-            conditions.retain(|condition| !is_passing(condition));
-        }
+        conditions.retain(|condition| !is_passing(condition));
 
         Details {
             name: self.name.to_string(),

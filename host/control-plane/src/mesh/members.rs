@@ -14,7 +14,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
-use weft_compose::release::Feature;
 use weft_lattice::envelope::Standing;
 use weft_lattice::membership::{Member as Report, Membership};
 use weft_lattice::rpc::Locality;
@@ -218,16 +217,6 @@ pub(super) fn position(members: &[Member], address: &Address) -> Option<usize> {
     members
         .binary_search_by(|member| order(&member.host.address).cmp(&order(address)))
         .ok()
-}
-
-/// Whether no host is so old that all must report as Weft 0.5 does. `departed_level` is the lowest level of the hosts that may
-/// only be restarting or paused.
-pub(super) fn all_read_patches(members: &[Member], departed_level: Option<u32>) -> bool {
-    let mut levels = members
-        .iter()
-        .map(|member| member.details.level)
-        .chain(departed_level);
-    levels.all(|level| Feature::DetailsPatches.is_known_at(level))
 }
 
 /// The reports that the membership receives, in batches.

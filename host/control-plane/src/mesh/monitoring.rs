@@ -5,7 +5,6 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use weft_api::NatsFacts;
-use weft_compose::release::{Feature, Release};
 use weft_lattice::membership::Standing;
 use weft_lattice::subject::Subject;
 use weft_lattice::transport::Transport as _;
@@ -54,11 +53,9 @@ impl LatticeMonitor<'_> {
         let members = self.mesh.members();
         let own = self.mesh.name.as_str();
         let region = self.mesh.place().region;
-        let others = members.iter().filter(|member| {
-            member.standing == Standing::Alive
-                && member.host.name != own
-                && member.details.level >= Release::V0_4.level()
-        });
+        let others = members
+            .iter()
+            .filter(|member| member.standing == Standing::Alive && member.host.name != own);
         let keeper = others.max_by_key(|Member { host, .. }| {
             let lot = BuildHasherDefault::<DefaultHasher>::new().hash_one((own, &host.name));
             (
@@ -109,11 +106,9 @@ impl LatticeMonitor<'_> {
     /// The difference between this host's clock and the clock of the first running controller in the member list.
     pub async fn clock_skew(self) -> Option<Duration> {
         let members = self.mesh.members();
-        let first = members.iter().find(|member| {
-            member.host.controller
-                && member.is_available()
-                && Feature::Diagnostics.is_known_at(member.details.level)
-        })?;
+        let first = members
+            .iter()
+            .find(|member| member.host.controller && member.is_available())?;
         if first.host.name == self.mesh.name.as_str() {
             return Some(Duration::ZERO);
         }

@@ -32,9 +32,6 @@ pub trait Participation: LatticeView {
     /// Waits until this host has caught up with the control store.
     fn wait_until_caught_up(&self) -> BoxFuture<'_, ()>;
 
-    /// Learns from `desired` which hosts have gone.
-    fn follow_departures(&self, desired: &Desired);
-
     /// Accepts the calls of other hosts for the namespaces in `desired`.
     fn serve_namespaces<'a>(&'a self, desired: &'a Desired) -> BoxFuture<'a, ()>;
 
@@ -118,10 +115,6 @@ impl Participation for Mesh {
         self.wait_until_caught_up().boxed()
     }
 
-    fn follow_departures(&self, desired: &Desired) {
-        self.follow_departures(desired);
-    }
-
     fn serve_namespaces<'a>(&'a self, desired: &'a Desired) -> BoxFuture<'a, ()> {
         self.serve_namespaces(desired).boxed()
     }
@@ -167,6 +160,7 @@ impl Participation for Mesh {
 
         // Without a connection, the fault above names an expired certificate.
         conditions.extend(self.expiries.conditions().filter(|_| self.is_connected()));
+        conditions.extend(self.version_conditions());
         conditions
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A host forwards calls for NATS clients and for actors, and those calls arrive on the subjects of hosts. The subject
 //! therefore does not prove that a host is the author of a call. Every host checks the call against [`check`], both where
-//! the call enters the lattice and where it ends, because an older host on the way may check nothing.
+//! the call enters the lattice and where it ends.
 
 use weft_api::protocol::{ADDRESS, API};
 use weft_compose::ActorName;

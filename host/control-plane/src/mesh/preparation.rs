@@ -21,7 +21,7 @@ const PENDING: &[u8] = b"pending";
 const ANSWER_AFTER: Duration = Duration::from_secs(1);
 
 impl Mesh {
-    /// Waits until `host` has prepared `actor`, has failed to, or has fallen silent. Hosts up to 0.4 reject the request at once.
+    /// Waits until `host` has prepared `actor`, has failed to, or has fallen silent.
     pub(super) async fn prepare_on(&self, host: &HostName, actor: &ActorRecord) {
         let body = Bytes::from(serde_json::to_vec(actor).unwrap_or_default());
         let is_alive = || {

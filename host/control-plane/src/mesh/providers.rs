@@ -9,7 +9,6 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use weft_compose::record::ProviderRecord;
-use weft_compose::release::Release;
 use weft_compose::{ActorName, FaultKind, HostName, ProviderName};
 use weft_lattice::envelope::{Failure, FailureKind, Standing};
 use weft_lattice::subject::Address;
@@ -119,16 +118,8 @@ impl SharedProviders<'_> {
 
         let name = &record.name;
         let store = store_name(name.name(), &record.backend);
-        // A home up to Weft 0.5 stops serving a store's name at a swap, and the records of Weft 0.1 name no home.
-        let is_older = |home: &HostName| {
-            let members = self.mesh.members();
-            members.iter().any(|member| {
-                member.host.name == home.as_str()
-                    && member.details.level < Release::V0_6.level()
-                    && member.standing != Standing::Gone
-            })
-        };
-        let names_store = is_target || matches!(&at, ProviderLocation::Host(Some(home)) if !is_older(home));
+        // The records of Weft 0.1 name no home.
+        let names_store = is_target || matches!(&at, ProviderLocation::Host(Some(_)));
         let own = if names_store { &store } else { name.name() };
 
         let parts = [name.namespace(), name.app(), own];

@@ -46,7 +46,7 @@ use super::preparation::PREPARATION;
 use super::{Mesh, ServedProvider, permissions};
 
 /// The records of the control store.
-pub(crate) const RECORDS: &str = "weft:host/records@1.0.0";
+pub const RECORDS: &str = "weft:host/records@1.0.0";
 /// The descriptions of components.
 pub(super) const DESCRIPTIONS: &str = "weft:host/descriptions@1.0.0";
 
@@ -167,6 +167,14 @@ impl HostService {
 
     async fn records(&self, invocation: &rpc::Invocation) -> Result<Bytes, Failure> {
         let refused = |kind, detail: String| Failure::not_started(kind, detail);
+        if let Some(unsupported) = invocation
+            .from
+            .as_ref()
+            .and_then(|from| self.mesh.unsupported_at(from))
+        {
+            return Err(refused(FailureKind::Unavailable, unsupported.after_upgrade()));
+        }
+
         let has_store = self
             .mesh
             .controllers()

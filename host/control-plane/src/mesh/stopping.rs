@@ -9,7 +9,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::time::{Instant, sleep};
 use weft_compose::placement::planner::{self, HostState};
-use weft_compose::release::Feature;
 use weft_compose::{ActorName, HostName};
 use weft_runtime::snapshot::Snapshot;
 
@@ -98,7 +97,7 @@ impl Mesh {
         !others.is_empty() && others.values().all(is_starting)
     }
 
-    /// Whether there probably is a leader that knows what the announcement means.
+    /// Whether there probably is a leader that can act on the announcement.
     fn can_replan(&self) -> bool {
         let members = self.members();
         let controllers = || {
@@ -108,7 +107,6 @@ impl Mesh {
         };
         let voters = controllers().filter_map(|member| member.details.voters).max();
         voters.is_some_and(|voters| controllers().count() > voters / 2)
-            && controllers().all(|member| Feature::StoppingHosts.is_known_at(member.details.level))
     }
 
     /// Whether another host will take an actor that would otherwise run nowhere. Until this host `is_informed`, any other host

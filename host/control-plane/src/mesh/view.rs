@@ -13,13 +13,12 @@ use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use weft_api::{Actors, ApiRequest, ByName, Diagnostics, DiagnosticsQuery, HostFacts, ops};
 use weft_compose::record::CommandRecord;
-use weft_compose::release::{Feature, Requirement};
+use weft_compose::release::Requirement;
 use weft_compose::{ActorName, ActorRecord, HostName};
+use weft_providers::LatticeContext;
 use weft_providers::lattice_store::LatticeServers;
-use weft_providers::{LatticeContext, OlderHosts};
 
 use super::homes::Homes;
-use super::members::all_read_patches;
 use super::{Member, Mesh, PeerError};
 use crate::desired::Desired;
 
@@ -47,9 +46,6 @@ pub trait LatticeView: Send + Sync + 'static {
 
     /// The names of the hosts that fell silent in the last hour.
     fn silent_hosts(&self) -> Vec<String>;
-
-    /// The lowest level of the hosts that have gone in the last minutes, and may only be restarting.
-    fn lowest_departed_level(&self) -> Option<u32>;
 
     /// The NATS servers, as the place of stores.
     fn servers(&self) -> Option<&Arc<LatticeServers>>;
@@ -94,37 +90,20 @@ impl dyn LatticeView {
     ///
     /// # Errors
     /// [`OlderHost`]
-    pub fn require(&self, requirement: impl Into<Requirement>) -> Result<(), OlderHost> {
-        let requirement = requirement.into();
-        let what = requirement.what.clone();
-        self.older_host(requirement)
-            .map_or(Ok(()), |host| Err(OlderHost { host, what }))
-    }
-
-    /// Whether a host may be present that needs the reports of Weft 0.5, and that asks other hosts instead of reading their reports.
-    pub(crate) fn reports_as_released(&self) -> bool {
-        !all_read_patches(&self.members(), self.lowest_departed_level())
-    }
-
-    /// The name of another host that does not meet `requirement`.
-    pub(super) fn older_host(&self, requirement: impl Into<Requirement>) -> Option<String> {
-        let level = requirement.into().since.level();
+    pub fn require(&self, Requirement { since, what }: Requirement) -> Result<(), OlderHost> {
         let members = self.members();
-        let old = members.iter().find(|member| {
-            member.host.name != self.name().as_str()
-                && member.details.level < level
-                && !member.details.http.is_empty()
-        });
-        old.map(|member| member.host.name.clone())
-    }
-
-    /// Whether the host `name` runs a version without `feature`.
-    pub fn is_older(&self, name: &HostName, feature: Feature) -> bool {
-        let members = self.members();
-        let mut runs = members
+        // An empty HTTP address means that the member's details have not arrived yet. An unsupported host gets no records.
+        let older = members
             .iter()
-            .filter(|member| member.host.name == name.as_str() && member.is_available());
-        runs.clone().next().is_some() && runs.all(|run| !feature.is_known_at(run.details.level))
+            .filter(|member| !member.details.http.is_empty() && member.unsupported().is_none())
+            .find(|member| member.details.level < since.level());
+
+        older.map_or(Ok(()), |member| {
+            Err(OlderHost {
+                host: member.host.name.clone(),
+                what,
+            })
+        })
     }
 
     /// Whether `actor` runs on the host `name`, according to that host.
@@ -137,29 +116,11 @@ impl dyn LatticeView {
     }
 
     /// The facts about the lattice that backends depend on.
-    pub(crate) fn context(self: Arc<Self>) -> LatticeContext {
+    pub(crate) fn context(&self) -> LatticeContext {
         LatticeContext {
             actors: None,
             servers: self.servers().cloned(),
-            older_hosts: self.older_hosts(),
         }
-    }
-
-    /// Tells whether a host is present that stores data on NATS, and numbers the pages of listings, in the earlier way.
-    /// A host that has just gone still counts, because it would misread what the others write while it restarts.
-    pub(crate) fn older_hosts(self: Arc<Self>) -> OlderHosts {
-        let view = Arc::downgrade(&self);
-        OlderHosts::new(move || {
-            let view = view.upgrade()?;
-            let needed = Requirement::from(Feature::StorePromises).since.level();
-            let may_return = view.lowest_departed_level().is_some_and(|level| level < needed);
-            if may_return || view.older_host(Feature::StorePromises).is_some() {
-                return Some(true);
-            }
-            // An empty HTTP address means that the member's version has not arrived yet.
-            let is_unknown = |member: &Member| member.is_available() && member.details.http.is_empty();
-            (view.serving_hosts().is_some() && !view.members().iter().any(is_unknown)).then_some(false)
-        })
     }
 
     /// Whether this host knows that no running host would start `command`.
@@ -235,10 +196,6 @@ impl LatticeView for Mesh {
 
     fn silent_hosts(&self) -> Vec<String> {
         self.silent_hosts()
-    }
-
-    fn lowest_departed_level(&self) -> Option<u32> {
-        self.roster.departures.lock().lowest_level()
     }
 
     fn leads(&self) -> bool {

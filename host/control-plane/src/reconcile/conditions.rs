@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use weft_api::Cause;
-use weft_compose::release::Feature;
 use weft_compose::{ActorName, HostName, LinkTarget, ProviderName};
 use weft_ingress::push::hub::{Hub, PushFailure};
 use weft_ingress::schedule_state::ScheduleState;
@@ -15,7 +14,6 @@ use weft_providers::custody::Trouble;
 use weft_providers::has_data;
 use weft_providers::health::HealthState;
 use weft_providers::lattice_store::LatticeStore;
-use weft_runtime::artifact::Components;
 use weft_runtime::snapshot::Snapshot;
 
 use super::stores::{Abandoned, OpenStores, ServerChecks};
@@ -30,7 +28,6 @@ use crate::progress::{ConditionSource, NewestBackups, Progress};
 pub(super) struct LiveConditions {
     commands: Option<Arc<ProviderProcesses>>,
     mesh: Option<Weak<dyn Participation>>,
-    components: Weak<Components>,
     schedules: Arc<ScheduleState>,
     push: Arc<Hub>,
     recordings: Arc<dyn RecordingStore>,
@@ -48,7 +45,6 @@ impl LiveConditions {
         Self {
             commands: parts.commands.clone(),
             mesh: parts.mesh.as_ref().map(Arc::downgrade),
-            components: Arc::downgrade(&parts.components),
             schedules: parts.invoker.schedules.clone(),
             push: parts.invoker.push.clone(),
             recordings: parts.recordings.clone(),
@@ -113,25 +109,7 @@ impl LiveConditions {
                 .push(Condition::of_host(ConditionKind::NatsLogin, reason.to_owned()).since(self.started));
         }
 
-        if let Some(since) = desired.plans.values().map(|plan| plan.at).max()
-            && let Err(reason) = mesh.view().require(Feature::Placements)
-        {
-            conditions.push(Condition::of_host(ConditionKind::Placements, reason.to_string()).since(since));
-        }
-
-        if let Err(reason) = mesh.view().require(Feature::Standbys) {
-            for record in desired.providers.values().filter(|record| record.has_standbys()) {
-                let reason = format!("the standbys serve no reads, because {reason}");
-                conditions
-                    .push(of_provider(ConditionKind::Replication, &record.name, reason).since(self.started));
-            }
-        }
-
         conditions.extend(faults_of_replicas(mesh, desired));
-        if let Some(components) = self.components.upgrade() {
-            let found = super::actors::link_types::on_older_hosts(mesh, &components, desired);
-            conditions.extend(found.into_iter().map(|condition| condition.since(self.started)));
-        }
 
         for (name, since) in mesh.unstarted_providers(desired) {
             let reason = crate::mesh::NO_HOST_FOR_COMMAND.to_owned();

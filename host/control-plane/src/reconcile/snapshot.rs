@@ -7,8 +7,6 @@ mod recorders;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use weft_compose::release::Feature;
-use weft_compose::rollout::Phase;
 use weft_compose::{
     ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, ProviderName, Trigger,
 };
@@ -59,15 +57,14 @@ impl SnapshotBuilder<'_> {
         found: &mut Vec<Condition>,
     ) -> Snapshot {
         self.addresses.forget_unused();
-        let mesh = self.parts.mesh.as_ref();
-        let has_older_hosts = mesh.is_some_and(|mesh| mesh.view().require(Feature::NamedRevisions).is_err());
         let remote = |record: &ActorRecord, here: Option<&Actor>| {
             let name = &record.name;
             self.remote(
                 (record, app_revision(desired, name)),
                 here,
                 self.actors.placing().hosts(name),
-                revision_to_name(desired, &name.app_name(), has_older_hosts),
+                // Calls name the revision, so that a request stays in it on other hosts.
+                desired.apps.get(&name.app_name()).map(|app| app.revision),
             )
         };
         let elsewhere = desired.actors.iter().filter(|(name, _)| {
@@ -404,24 +401,6 @@ impl SnapshotBuilder<'_> {
             ..handle(purpose, Among::Others)
         }))
     }
-}
-
-/// Returns the revision of an app that calls to other hosts name, so that a request stays in its revision. Hosts up to 0.4 reject
-/// a revision that they do not have yet, so they get a name only around a rollout, when every host has both revisions.
-fn revision_to_name(desired: &Desired, app: &AppName, has_older_hosts: bool) -> Option<u64> {
-    let current = desired.apps.get(app)?.revision;
-    if !has_older_hosts {
-        return Some(current);
-    }
-
-    let rollout = desired.rollouts.get(app)?;
-    let is_named = match rollout.phase {
-        Phase::Probing => rollout.strategy.steps.is_empty() || rollout.paused,
-        Phase::Progressing => true,
-        Phase::Promoted => rollout.revision == current,
-        Phase::Failed | Phase::Aborted => false,
-    };
-    is_named.then_some(current)
 }
 
 fn callees(targets: &Targets<'_>) -> HashMap<ActorName, Callee> {

@@ -60,7 +60,7 @@ pub(super) fn rename_candidates(component: &mut [u8]) {
         .into_iter()
         .filter_map(|name| name.strip_suffix(LAST_CANDIDATE));
     let starts: Vec<_> = before_versions
-        .map(|name| name.as_ptr().addr() - component.as_ptr().addr() + name.len())
+        .filter_map(|name| Some(component.subslice_range(name.as_bytes())?.end))
         .collect();
     for start in starts {
         component[start..][..LINKED_CANDIDATE.len()].copy_from_slice(LINKED_CANDIDATE.as_bytes());

@@ -41,14 +41,14 @@ use super::preinitialize::idle_start::without_idle_start;
 use super::rewrite::has_reserve;
 use super::shared::SharedCode;
 use super::split::Split;
-use crate::digest::{Digest, hex};
+use crate::digest::Digest;
 use crate::engine::{Abi, Engine};
 
 /// The default limit for the machine code of components that are not deployed, in bytes. A typical component compiles to 0.2 to 0.5 MB,
 /// so several thousand fit. Code that is already mapped stays usable after its file is evicted.
 pub(super) const CACHE_BYTES_MAX: u64 = 2 << 30;
 
-/// The start of a `.mac` file with a keyed BLAKE3 hash. Releases up to 0.4 wrote an HMAC-SHA256, without a prefix.
+/// The start of a `.mac` file with a keyed BLAKE3 hash.
 const BLAKE3_PREFIX: &str = "blake3:";
 
 /// Machine code of all components that this host has compiled.
@@ -172,7 +172,7 @@ impl AotCache {
         {
             let _ = fs::remove_file(unfinished.path);
         }
-        // Weft 0.5 kept a second cache there, which nothing reads or evicts.
+        // A data folder of Weft 0.5 has a second cache there, which nothing reads or evicts.
         let _ = fs::remove_dir_all(folder.join("templates"));
 
         Self {
@@ -215,11 +215,6 @@ impl AotCache {
     /// The number of templates that are loaded.
     pub fn templates_len(&self) -> usize {
         self.templates.len()
-    }
-
-    /// Unloads the templates that no loaded component uses.
-    pub fn release_templates(&self) {
-        self.templates.release();
     }
 
     /// Loads the component from an intact cache entry, or else compiles it in a child process. With `inputs`, the
@@ -551,16 +546,7 @@ pub(super) fn is_authentic(
     code: impl io::Read,
     stored: &str,
 ) -> io::Result<bool> {
-    let mac = if stored.starts_with(BLAKE3_PREFIX) {
-        mac_of_code(key, path, code)?
-    } else {
-        hex(&authenticate(
-            key,
-            path,
-            &mut io::BufReader::with_capacity(64 << 10, code),
-        )?)
-    };
-    Ok(mac == stored.trim())
+    Ok(mac_of_code(key, path, code)? == stored.trim())
 }
 
 /// Computes the HMAC-SHA256 of a file's name and contents. Only a holder of `key` can create it.
@@ -598,18 +584,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_of_mac_cover_the_key_the_name_and_the_code() {
+    fn mac_covers_the_key_the_name_and_the_code() {
         let name = Path::new("a.cwasm");
-        let released = hex(&authenticate(&[1; 32], name, &mut &b"code"[..]).unwrap());
 
-        for stored in [released, mac_of_code(&[1; 32], name, &b"code"[..]).unwrap()] {
-            let accepts = |key, name, code: &str| {
-                is_authentic(&[key; 32], Path::new(name), code.as_bytes(), &stored).unwrap()
-            };
-            assert!(accepts(1, "a.cwasm", "code"));
-            assert!(!accepts(2, "a.cwasm", "code"));
-            assert!(!accepts(1, "b.cwasm", "code"));
-            assert!(!accepts(1, "a.cwasm", "coda"));
-        }
+        let stored = mac_of_code(&[1; 32], name, &b"code"[..]).unwrap();
+
+        let accepts = |key, name, code: &str| {
+            is_authentic(&[key; 32], Path::new(name), code.as_bytes(), &stored).unwrap()
+        };
+        assert!(accepts(1, "a.cwasm", "code"));
+        assert!(!accepts(2, "a.cwasm", "code"));
+        assert!(!accepts(1, "b.cwasm", "code"));
+        assert!(!accepts(1, "a.cwasm", "coda"));
     }
 }

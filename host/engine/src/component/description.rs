@@ -9,7 +9,7 @@ use wasmparser::component_types::{ComponentEntityType, ComponentItem};
 use wasmparser::types::{Types, TypesRef};
 use wasmparser::{Parser, Payload, ValidPayload, Validator};
 use wasmtime::component::Component;
-use weft_compose::release::{Feature, Requirement};
+use weft_compose::release::Requirement;
 use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{Resolve, WorldItem, WorldKey};
 
@@ -316,21 +316,11 @@ impl Description {
             .any(|import| weft_compose::platform::is_for_spin(&import.name))
     }
 
-    /// The interfaces and features of WebAssembly that it uses, and that all hosts must therefore support.
+    /// The interfaces that it uses, and that all hosts must therefore support.
     pub fn requirements(&self) -> impl Iterator<Item = Requirement> {
-        let features = [
-            (self.abi == Abi::Async).then_some(Feature::Wasi03),
-            self.has_exceptions.then_some(Feature::Exceptions),
-        ];
-        let imports = self
-            .imports
+        self.imports
             .iter()
-            .filter_map(|import| weft_compose::platform::requirement(&import.name));
-        features
-            .into_iter()
-            .flatten()
-            .map(Requirement::from)
-            .chain(imports)
+            .filter_map(|import| weft_compose::platform::requirement(&import.name))
     }
 
     /// Whether it can select links by name.

@@ -1,7 +1,7 @@
 //! Reads which variables a component's top-level code has found unset during its build.
 //!
 //! The result of that code is part of the component, so a deploy cannot add such a variable. The SDKs write this as one line of
-//! JSON into the [list of unused imports](super::unused), where older hosts ignore it.
+//! JSON into the [list of unused imports](super::unused).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

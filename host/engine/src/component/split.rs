@@ -17,6 +17,7 @@ use super::rewrite::{PAGE_LEN, sections};
 use super::start_up::StartUpExport;
 use super::template::{DATA_LEN_MIN, IMAGE_LEN_MAX, Module, has_data};
 use super::unused;
+use crate::component::indices;
 use crate::digest::Digest;
 
 /// A module with more mutable globals keeps their values in the template. Such a module is the table of addresses of a dynamic
@@ -206,7 +207,7 @@ pub(super) fn variables(globals: GlobalSectionReader<'_>) -> wasmparser::Result<
         {
             found.push(Variable {
                 position,
-                initializer: start..operators.original_position(),
+                initializer: indices(start..operators.original_position()),
                 value,
             });
         }

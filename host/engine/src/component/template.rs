@@ -17,6 +17,7 @@ use wasmparser::{Chunk, DataKind, Operator, Parser, Payload, TypeRef};
 
 use super::rewrite::PAGE_LEN;
 use super::shared::SharedCode;
+use crate::component::indices;
 use crate::digest::Digest;
 
 /// A component with less data compiles quickly, or its data changes together with its code.
@@ -199,10 +200,10 @@ fn modules_of(component: &[u8]) -> Option<Vec<(Range<usize>, &[u8])>> {
         at += consumed;
         match payload {
             Payload::ModuleSection { unchecked_range, .. } => {
-                at = unchecked_range.end;
-                modules.push((start..at, component.get(unchecked_range)?));
+                at = unchecked_range.end as usize;
+                modules.push((start..at, component.get(indices(unchecked_range))?));
             }
-            Payload::ComponentSection { unchecked_range, .. } => at = unchecked_range.end,
+            Payload::ComponentSection { unchecked_range, .. } => at = unchecked_range.end as usize,
             Payload::End(_) => return Some(modules),
             _ => {}
         }
@@ -255,7 +256,7 @@ impl<'a> Module<'a> {
                 (Payload::DataCountSection { .. }, _) => Some(Section::DataCount),
                 (_, Some((id, range))) => Some(Section::Other(RawSection {
                     id,
-                    data: bytes.get(range)?,
+                    data: bytes.get(indices(range))?,
                 })),
                 (_, None) => None,
             });

@@ -22,7 +22,7 @@ pub(super) fn split(component: &[u8]) -> (&[u8], std::collections::HashSet<&str>
         let list = CustomSectionReader::new(BinaryReader::new(last, 0))
             .ok()
             .filter(|list| list.name() == SECTION)?;
-        let end = previous.as_ptr_range().end.addr() - component.as_ptr().addr();
+        let end = component.subslice_range(previous)?.end;
         Some((
             &component[..end],
             str::from_utf8(list.data())

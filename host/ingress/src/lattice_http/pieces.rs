@@ -23,7 +23,7 @@ const PIECE_HEAD_LEN: usize = 5;
 const DATA: u8 = 0;
 /// Kind: all trailers.
 const TRAILERS: u8 = 1;
-/// Kind: the name of the error with which the body ends. Hosts up to 0.3 take any unknown kind for an error.
+/// Kind: the name of the error with which the body ends.
 const FAILURE: u8 = 2;
 /// The longest piece, in bytes. A piece that is not data is buffered until it is complete.
 const PIECE_LEN_MAX: usize = 1 << 20;

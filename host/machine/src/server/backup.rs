@@ -5,7 +5,6 @@
 
 use weft_compose::ProviderName;
 use weft_compose::migration::BackendConfig;
-use weft_compose::release::Feature;
 use weft_control_plane::desired::Desired;
 use weft_os::clock::seconds_now;
 use weft_secrets::Recipient;
@@ -34,10 +33,6 @@ impl ServerState {
         self.led_store()?;
         let host = self.host()?;
         let refused = |error: &dyn std::error::Error| Error::Refused(error.to_string());
-        host.mesh
-            .view()
-            .require(Feature::LatticeBackups)
-            .map_err(|older| refused(&older))?;
         policy.check().map_err(|invalid| refused(&invalid))?;
         let key = recipient
             .parse::<Recipient>()

@@ -8,8 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use weft_compose::HostName;
-use weft_compose::release::Feature;
 use weft_control_plane::mesh::Mesh;
 use weft_lattice::control::ControlStore as _;
 use weft_observability::step;
@@ -29,15 +27,6 @@ impl ServerState {
 
     fn plan_recovery(&self, order: &Recovery, situation: &Situation) -> Result<RecoveryPlan> {
         let mesh = &self.host()?.mesh;
-        let is_older = |name: &&String| {
-            name.parse()
-                .is_ok_and(|name: HostName| mesh.view().is_older(&name, Feature::Recovery))
-        };
-        if let Some(older) = situation.hosts.keys().find(is_older) {
-            refuse!(
-                "{older} runs a version without `weft lattice recover`: upgrade it, or use `weft controller recover`"
-            );
-        }
 
         let plan = situation.recovery(&self.name, order)?;
         if let Some(commit) = plan.continues_from {

@@ -34,7 +34,7 @@ pub(crate) struct Report {
     pub(super) cluster: Option<u32>,
     pub(super) replicas: Option<Replicas>,
     pub(super) available_bytes: u64,
-    /// The last commit in its control store. Weft 0.5 leaves it out.
+    /// The last commit in its control store. A server that is too old omits it, and its report must still name its version.
     #[serde(default)]
     pub(super) commit: u64,
 }

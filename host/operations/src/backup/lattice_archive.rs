@@ -303,7 +303,7 @@ fn file_of(digest: Digest) -> String {
 
 /// Parses the digest from the name of a component in the archive.
 fn digest_of(name: &str) -> Option<Digest> {
-    let digits = name.strip_prefix("components/")?.strip_suffix(".wasm")?;
+    let digits = name.strip_circumfix("components/", ".wasm")?;
     format!("sha256:{digits}").parse().ok()
 }
 

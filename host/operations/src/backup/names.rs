@@ -1,7 +1,7 @@
 //! The names of scheduled backups, which say when each began and which lattice wrote it.
 //!
 //! The object `20260301T120000.123456789Z.tar` has the origin 123456789, which stands for one series of one lattice. The origin
-//! has the place of the fraction of a second, so Weft 0.3 lists and restores such backups too. Its own backups have no origin.
+//! has the place of the fraction of a second. Backups of Weft 0.3 have no origin.
 //! A lattice shows its own backups by their time alone.
 
 use std::fmt;

@@ -9,7 +9,6 @@ use weft_compose::capability::{ACTOR, OUTSIDE, backend_actor, is_single_host};
 use weft_compose::encoding::{RecordError, VERSION, decode, encode};
 use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
 use weft_compose::record::ProviderRecord;
-use weft_compose::release::Feature;
 use weft_compose::rollout::RolloutRecord;
 use weft_compose::{AppName, Capability, HostName, Manifest, ProviderName, key, manifest};
 use weft_control_plane::deploy::{DeployError, DeployOptions};
@@ -217,13 +216,6 @@ impl Mover {
         let Some(actor) = backend_actor(&to.backend, &to.config) else {
             return Ok(());
         };
-        if let Some(Err(older)) = self
-            .mesh
-            .as_ref()
-            .map(|mesh| mesh.require(Feature::ActorBackends))
-        {
-            return refused(older.to_string());
-        }
         if !desired
             .actors
             .keys()

@@ -10,7 +10,6 @@ use weft_capabilities::{BlobStore, Container, KeyValue, Sql, SqlTables, TablesEr
 use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
-use weft_compose::release::Feature;
 use weft_control_plane::condition::ConditionKind;
 use weft_control_plane::same_store::is_same_store;
 use weft_lattice::control::Index;
@@ -239,7 +238,7 @@ impl Mover {
         let name = &record.provider;
         let pass = &mut state.pass;
 
-        // A leader of an older version may have checked this move.
+        // A stored move that an earlier release has begun may lack these checks.
         self.check_is_another_store(record).await?;
         self.check_neighbours(record, &mut state.neighbours).await?;
 
@@ -320,9 +319,6 @@ impl Mover {
         };
         let databases = databases(&from, &to, record)?;
         let report = self.reports.report(&record.provider).unwrap_or_default();
-        if !self.may_log() {
-            state.tables.forgo_log();
-        }
 
         // Each unfinished run adds the log or a foreign key to the leftovers.
         loop {
@@ -331,13 +327,6 @@ impl Mover {
                 return Ok(());
             }
         }
-    }
-
-    /// Whether moves may log changes. An older home cannot log, and an older leader would not remove a log.
-    pub(super) fn may_log(&self) -> bool {
-        self.mesh
-            .as_ref()
-            .is_none_or(|mesh| mesh.require(Feature::ChangeLogs).is_ok())
     }
 
     /// Names the sessions that write to the old database, if it is one.

@@ -4,14 +4,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use weft_api::{FetchFile, ops};
 use weft_compose::migration::MigrationRecord;
-use weft_compose::release::Feature;
 
 use super::{DriveError, Mover};
 use crate::backup::PeerJob;
 
 impl Mover {
-    /// Returns whether the store is copied as a file. Otherwise, its rows or keys are copied, which older hosts support
-    /// and which needs no free space on the old host.
+    /// Returns whether the store is copied as a file. Otherwise, its rows or keys are copied, which needs no free space
+    /// on the old host.
     pub(super) async fn copies_file(&self, record: &MigrationRecord) -> Result<bool, DriveError> {
         let is_one_file = record.from.backend == record.to.backend
             && matches!(record.to.backend.as_str(), "sqlite" | "redb");
@@ -19,14 +18,6 @@ impl Mover {
             return Ok(false);
         };
         let from = self.other_home(&record.from);
-        let to = self.other_home(&record.to);
-        if from
-            .iter()
-            .chain(&to)
-            .any(|host| mesh.is_older(host, Feature::Backups))
-        {
-            return Ok(false);
-        }
         let files = match &from {
             Some(home) => mesh.ask(home, &ops::LIST_FILES.request()).await,
             None => Some(self.backups.files().await),

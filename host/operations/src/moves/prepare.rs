@@ -385,7 +385,7 @@ impl Mover {
         if [databases.from.dialect(), databases.to.dialect()] == [Dialect::Sqlite; 2] {
             return Ok(Vec::new());
         }
-        databases.preview(self.may_log()).await
+        databases.preview().await
     }
 }
 

@@ -12,7 +12,6 @@ use weft_capabilities::sql::lexer::{self, Piece};
 use weft_capabilities::sql::schema::{History, Migration, MigrationError, Script, has_tables};
 use weft_capabilities::sql::tables::{Column, Dialect};
 use weft_capabilities::{SqlTables, error_chain};
-use weft_compose::release::Feature;
 use weft_control_plane::deploy::schema::{TIME_MAX, migration};
 use weft_control_plane::desired::Desired;
 
@@ -62,11 +61,6 @@ impl Mover {
             }
             Err(why) if from.dialect() == to.dialect() => return Err(why),
             Err(_) => {}
-        }
-
-        if let Some(mesh) = &self.mesh {
-            mesh.require(Feature::DialectMigrations)
-                .map_err(|error| error.to_string())?;
         }
 
         let first = files_before_copy(files, &history, to.dialect())?;

@@ -142,11 +142,6 @@ impl TableCopy {
         })
     }
 
-    /// Scans all tables instead of logging their changes.
-    pub(super) fn forgo_log(&mut self) {
-        self.log.budget = u64::MAX;
-    }
-
     /// The traces that the copy has left, or that its next run will leave.
     pub(super) fn leftovers(&self) -> Leftovers {
         Leftovers {

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 
 use wasm_encoder::{
     BlockType, CodeSection, ConstExpr, DataSection, ExportKind, ExportSection, Function, FunctionSection,
-    GlobalSection, GlobalType, InstructionSink, MemArg, MemorySection, MemoryType, Module, NameMap,
-    NameSection, TypeSection, ValType,
+    GlobalSection, GlobalType, InstructionSink, MemArg, MemArgTarget, MemorySection, MemoryType, Module,
+    NameMap, NameSection, TypeSection, ValType,
 };
-use wit_parser::Resolve;
 use wit_parser::abi::{AbiVariant, WasmSignature, WasmType};
+use wit_parser::{Resolve, WorldId};
 
 use super::Export;
 use super::layout::{Cell, Cells, Layout, Place};
@@ -18,7 +18,7 @@ const ARGUMENT_PAGES: u64 = 1_024;
 /// The largest alignment of any type.
 const ALIGNMENT: usize = 8;
 
-pub(super) fn module(resolve: &Resolve, functions: &[Export<'_>]) -> Vec<u8> {
+pub(super) fn module(resolve: &Resolve, world: WorldId, functions: &[Export<'_>]) -> anyhow::Result<Vec<u8>> {
     let mut types = TypeSection::new();
     let mut declared = FunctionSection::new();
     let mut code = CodeSection::new();
@@ -36,11 +36,11 @@ pub(super) fn module(resolve: &Resolve, functions: &[Export<'_>]) -> Vec<u8> {
         names.append(index, &format!("the fake has no answer for this call of {name}"));
     };
 
-    let layout = Layout::new(resolve);
+    let layout = Layout::new(resolve, world)?;
     let mut data = Vec::new();
     define("cabi_realloc", &[WasmType::I32; 4], &[WasmType::I32], allocator());
     for export in functions {
-        let signature = resolve.wasm_signature(AbiVariant::GuestExport, export.function);
+        let signature = resolve.wasm_signature(world, AbiVariant::GuestExport, export.function);
         let body = body(&layout, export, &signature, &mut data);
         define(
             &format!("{}#{}", export.interface, export.function.name),
@@ -76,7 +76,7 @@ pub(super) fn module(resolve: &Resolve, functions: &[Export<'_>]) -> Vec<u8> {
         .section(&code)
         .section(DataSection::new().active(0, &ConstExpr::i32_const(0), data))
         .section(&name_section);
-    module.finish()
+    Ok(module.finish())
 }
 
 fn core_type(ty: &WasmType) -> ValType {
@@ -155,7 +155,8 @@ fn compare(code: &mut InstructionSink<'_>, params: &[WasmType], pointers: &[Plac
                     code.i32_wrap_i64().i64_load(MemArg {
                         offset: place.offset as u64,
                         align: 0,
-                        memory_index: 0,
+                        target: MemArgTarget::Memory(0),
+                        ordering: None,
                     });
                 }
                 // The shift drops the bytes that follow the cell.

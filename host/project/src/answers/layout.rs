@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use wasm_wave::value::Value;
 use wasm_wave::wasm::WasmValue as _;
 use wit_parser::abi::{FlatTypes, WasmType};
-use wit_parser::{Int, Resolve, SizeAlign, Type, TypeDefKind};
+use wit_parser::{Int, Resolve, SizeAlign, Type, TypeDefKind, WorldId};
 
 /// The location of a part of a value, both as an index into a function's flat parameters and as an offset in memory.
 #[derive(Clone, Copy, Default)]
@@ -27,6 +27,7 @@ pub(super) type Cells = Vec<(Place, Cell)>;
 
 pub(super) struct Layout<'r> {
     resolve: &'r Resolve,
+    world: WorldId,
     sizes: SizeAlign,
 }
 
@@ -44,10 +45,14 @@ impl Place {
 }
 
 impl<'r> Layout<'r> {
-    pub(super) fn new(resolve: &'r Resolve) -> Self {
+    pub(super) fn new(resolve: &'r Resolve, world: WorldId) -> anyhow::Result<Self> {
         let mut sizes = SizeAlign::default();
-        sizes.fill(resolve);
-        Self { resolve, sizes }
+        sizes.fill(resolve, world)?;
+        Ok(Self {
+            resolve,
+            world,
+            sizes,
+        })
     }
 
     pub(super) fn size(&self, ty: &Type) -> usize {
@@ -151,7 +156,7 @@ impl<'r> Layout<'r> {
         let mut cells = Cells::new();
         for ((offset, ty), value) in self.sizes.field_offsets(types).into_iter().zip(values) {
             cells.extend(self.cells(ty, &value, at.plus(params.to_vec().len(), offset.size_wasm32())));
-            self.resolve.push_flat(ty, &mut params);
+            self.resolve.push_flat(self.world, ty, &mut params);
         }
         cells
     }

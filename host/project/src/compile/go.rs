@@ -135,7 +135,7 @@ fn inputs_of(package: &Value) -> Vec<PathBuf> {
     files.push(folder.into());
     let patterns = package["EmbedPatterns"].as_array().into_iter().flatten();
     for pattern in patterns.filter_map(Value::as_str) {
-        let pattern = pattern.strip_prefix("all:").unwrap_or(pattern);
+        let pattern = pattern.trim_prefix("all:");
         files.push(PathBuf::from_iter([folder, pattern, inputs::ALL_BELOW]));
     }
     if let Some(root) = module["Dir"].as_str().map(PathBuf::from) {

@@ -4,7 +4,10 @@
 
 use std::collections::HashSet;
 
+use anyhow::Context as _;
+
 use wit_bindgen_core::{Files, WorldGenerator};
+use wit_component::WitPrinter;
 use wit_parser::{Resolve, WorldId, WorldKey};
 
 use super::super::Project;
@@ -99,7 +102,7 @@ impl Worlds {
         generator: Box<dyn WorldGenerator>,
         world: WorldId,
     ) -> Result<Vec<(String, String)>, Failure> {
-        generate(generator, self.resolve.clone(), world)
+        generate(generator, &self.resolve, world)
     }
 
     /// Generates the bindings of the actor's own world, without the parts for which the SDK has an API.
@@ -127,7 +130,7 @@ impl Worlds {
             }
         }
         world.imports.retain(|key, _| needed.contains(key));
-        generate(generator, resolve, self.own)
+        generate(generator, &resolve, self.own)
     }
 
     /// Whether the actor's own world has anything for which the SDK has no API.
@@ -146,10 +149,14 @@ impl Worlds {
 
 fn generate(
     mut generator: Box<dyn WorldGenerator>,
-    mut resolve: Resolve,
+    resolve: &Resolve,
     world: WorldId,
 ) -> Result<Vec<(String, String)>, Failure> {
+    let failed =
+        |error: anyhow::Error| Failure::text(Exit::Input, format!("failed to generate bindings: {error:#}"));
+    let (mut resolve, world) = for_generators(resolve, world).map_err(failed)?;
     "actor".clone_into(&mut resolve.worlds[world].name);
+
     let mut files = Files::default();
     // The generators panic on the parts of WIT that they do not support.
     let generate = std::panic::AssertUnwindSafe(|| generator.generate(&mut resolve, world, &mut files));
@@ -158,11 +165,30 @@ fn generate(
             "the generator does not support a type in the actor's WIT"
         ))
     });
-    generated
-        .map_err(|error| Failure::text(Exit::Input, format!("failed to generate bindings: {error:#}")))?;
+    generated.map_err(failed)?;
     // The generators also write the world as an object file, but this command embeds the world itself.
     let texts = files.iter().filter(|(path, _)| !path.ends_with(".o"));
     Ok(texts
         .map(|(path, bytes)| (path.to_owned(), String::from_utf8_lossy(bytes).into_owned()))
         .collect())
+}
+
+/// Passes a world as text to the generators, which have another version of the parser.
+fn for_generators(
+    resolve: &Resolve,
+    world: WorldId,
+) -> anyhow::Result<(
+    wit_bindgen_core::wit_parser::Resolve,
+    wit_bindgen_core::wit_parser::WorldId,
+)> {
+    let world = &resolve.worlds[world];
+    let main = world.package.context("the world has no package")?;
+    let others = Vec::from_iter(resolve.packages.iter().map(|(id, _)| id).filter(|id| *id != main));
+    let mut printer = WitPrinter::default();
+    printer.print(resolve, main, &others)?;
+
+    let mut parsed = wit_bindgen_core::wit_parser::Resolve::new();
+    let main = parsed.push_str("the world of the actor", &printer.output.to_string())?;
+    let world = parsed.select_world(&[main], Some(&world.name))?;
+    Ok((parsed, world))
 }

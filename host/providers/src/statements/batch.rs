@@ -7,9 +7,7 @@ use weft_capabilities::sql::tables::Dialect;
 pub fn statements(text: &str) -> Vec<&str> {
     let ranges = lexer::statements(text, Dialect::Postgres).into_iter();
     let statements = ranges.map(|range| &text[range]);
-    statements
-        .map(|statement| statement.strip_suffix(';').unwrap_or(statement))
-        .collect()
+    statements.map(|statement| statement.trim_suffix(';')).collect()
 }
 
 #[cfg(test)]

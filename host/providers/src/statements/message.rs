@@ -39,7 +39,7 @@ pub fn without_values(message: &str, summary: &str) -> String {
     let words = Vec::from_iter(message.split(' '));
     for (at, &word) in words.iter().enumerate() {
         let bare = word.trim_end_matches([':', ',', ';']);
-        let name = bare.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
+        let name = bare.strip_circumfix('"', '"');
         let is_table = ["table", "relation"].contains(&previous)
             && summary.split(' ').any(|table| table == name.unwrap_or(bare));
         if is_table

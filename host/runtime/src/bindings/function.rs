@@ -146,7 +146,7 @@ impl<T: Unpin + Send + Sync + 'static> StreamProducer<InstanceState> for Items<T
         if self.items.len() == 0 {
             return Poll::Ready(Ok(StreamResult::Dropped));
         }
-        let len = to.remaining(&mut store).unwrap_or(usize::MAX).max(BATCH_LEN);
+        let len = to.remaining(&mut store)?.unwrap_or(usize::MAX).max(BATCH_LEN);
         to.set_buffer(self.items.by_ref().take(len).collect::<Vec<_>>().into());
         Poll::Ready(Ok(StreamResult::Completed))
     }

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, TryFutureExt as _};
-use http::{HeaderName, Request, Uri};
+use http::{Request, Uri};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use wasmtime::component::{Linker, LinkerInstance};
@@ -144,13 +144,6 @@ impl HttpHooks {
 }
 
 impl WasiHttpHooks for HttpHooks {
-    // The default allocates a closure for each header.
-    fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {
-        // A static, since the constant is an array that would be created again for each header.
-        static FORBIDDEN: [HeaderName; 9] = wasmtime_wasi_http::DEFAULT_FORBIDDEN_HEADERS;
-        FORBIDDEN.contains(name)
-    }
-
     fn p3_outgoing_body_chunk_size(&mut self) -> usize {
         CHUNK_LEN_MAX
     }

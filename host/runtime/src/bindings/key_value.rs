@@ -310,7 +310,7 @@ fn opened(
 
 /// Defines a function of an interface as one operation of the store.
 macro_rules! operation {
-    ($import:ident, $name:ident, $operation:ident, ($($argument:ident: $type:ty),*) -> $output:ty, |$at:ident $(, $call:ident)?| $body:expr) => {
+    ($import:ident, $name:ident, $operation:ident, ($($argument:ident: $type:ty),*) -> $output:ty, |$at:ident | $body:expr) => {
         fn $name<'a>(
             mut context: Context<'a>,
             (handle, $($argument),*): (Resource<OpenBucket>, $($type),*),
@@ -320,7 +320,6 @@ macro_rules! operation {
                 let (call, at) = opened?;
                 let done = async {
                     let $at = at?;
-                    $(let $call = &call;)?
                     $body
                 };
                 let result = on_provider(&call, Operation::$operation, done).await;
@@ -345,8 +344,8 @@ operation!(STORE, list_named, KeyValueListKeys, (cursor: Option<String>) -> Name
     let Page { keys, cursor } = at.store.list_keys(&at.bucket, cursor.as_deref(), PAGE_LEN).await?;
     Ok::<_, KeyValueError>(NamedPage { keys, cursor })
 });
-operation!(STORE, list_numbered, KeyValueListKeys, (cursor: Option<u64>) -> NumberedPage, |at, call| {
-    self::cursor::page(&at, cursor.unwrap_or(0), &call.state.older_hosts).await
+operation!(STORE, list_numbered, KeyValueListKeys, (cursor: Option<u64>) -> NumberedPage, |at| {
+    self::cursor::page(&at, cursor.unwrap_or(0)).await
 });
 operation!(ATOMICS, increment_signed, KeyValueIncrement, (key: String, delta: i64) -> i64, |at| {
     at.store.increment(&at.bucket, &key, delta).await

@@ -168,12 +168,12 @@ fn log(call: &Invocation, record: LogRecord) {
         Some(17..) => tracing::Level::ERROR,
         _ => tracing::Level::INFO,
     };
-    let mut message = value(&record.body.or(record.event_name).unwrap_or_default()).to_string();
+    let message = value(&record.body.or(record.event_name).unwrap_or_default()).to_string();
     let mut fields = serde_json::Map::new();
+    let mut fields_len = 0;
     for (key, value) in attributes(record.attributes.unwrap_or_default()) {
-        // Released queries search the message for these pairs.
-        message += &format!(" {key}={value}");
-        if message.len() <= JSON_LEN_MAX {
+        fields_len += key.len() + value.to_string().len();
+        if fields_len <= JSON_LEN_MAX {
             fields.insert(key, value.into());
         }
     }

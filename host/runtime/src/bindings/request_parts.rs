@@ -11,7 +11,7 @@ use super::function::Context;
 use crate::store::InstanceState;
 
 /// The longest method or authority, in bytes.
-const NAME_LEN_MAX: usize = 1 << 10;
+pub(super) const NAME_LEN_MAX: usize = 1 << 10;
 /// The longest path with its query, in bytes, which is the limit of a request's head.
 const PATH_LEN_MAX: usize = 64 << 10;
 
@@ -67,7 +67,7 @@ macro_rules! limit_setters {
     }};
 }
 
-fn exceeds(text: &Option<String>, len_max: usize) -> bool {
+pub(super) fn exceeds(text: &Option<String>, len_max: usize) -> bool {
     text.as_ref().is_some_and(|text| text.len() > len_max)
 }
 

@@ -164,7 +164,7 @@ impl Lines {
                 Source::Stdout => ("stdout", tracing::Level::INFO),
                 Source::Stderr => ("stderr", tracing::Level::WARN),
             };
-            let message = line.strip_suffix(b"\r").unwrap_or(line);
+            let message = line.trim_suffix(b"\r");
             call.log(LogLine {
                 level,
                 source,

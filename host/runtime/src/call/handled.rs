@@ -202,7 +202,7 @@ async fn enqueue(
 
     let running = Running::start(caller, Operation::JobEnqueue);
     let is_compared = !has_moved_parameters(caller, at);
-    let stored_types = JobTypes::column(function, is_compared && !caller.state.older_hosts.are_present());
+    let stored_types = JobTypes::column(function, is_compared);
     let needs_names = is_compared && JobTypes(&stored_types).signature([]).is_none();
     let names = needs_names.then(|| parameter_names(function));
     let trace = stored_trace(&running.span, &names.unwrap_or_default());

@@ -1,6 +1,6 @@
 //! Calls to other actors that run while their caller continues: awaited calls, and calls through an `async func`.
 //!
-//! wasmtime 48 panics if one store's event loop is polled inside another store's event loop. The caller's
+//! wasmtime panics if one store's event loop is polled inside another store's event loop. The caller's
 //! [`Metered`](super::Metered) future therefore polls these calls after it has polled the caller's store. Unlike
 //! spawned tasks, the calls stay on the caller's thread, move with the caller if they compute for a long time, and end
 //! with the caller.

@@ -4,7 +4,7 @@
 //! views all use it, wherever the two sides run.
 
 use weft_compose::exports::Exports;
-use weft_compose::{first_compatible_export, serving_export};
+use weft_compose::serving_export;
 use weft_engine::component::description::{Description, Function, Interface};
 use weft_lattice::codec::{DifferenceKind, Fit, Severity, Side};
 
@@ -215,24 +215,6 @@ impl<'a> InterfaceFit<'a> {
         self.functions
             .iter()
             .filter_map(|(function, fit)| Some((*function, fit.as_ref()?)))
-    }
-
-    /// Whether a host up to Weft 0.3 would fail calls that work here. Such a host converts no values, and links an actor to the
-    /// first compatible version.
-    pub fn needs_conversions(&self) -> bool {
-        let first = match self.target {
-            Exporter::Actor(_) => {
-                first_compatible_export(&self.import.interface, self.target.interfaces().into_iter())
-            }
-            Exporter::Provider(_) => self.export,
-        };
-        let first_fits = || {
-            Self::with(self.import, self.target, first)
-                .functions
-                .iter()
-                .all(|(_, fit)| fit.as_ref().is_some_and(Fit::is_exact))
-        };
-        self.fits().any(|(_, fit)| fit.conversion.is_some()) || first != self.export && !first_fits()
     }
 
     /// Describes each optional parameter that has another name in the callee.

@@ -1,8 +1,8 @@
 //! The types with which a job was stored, and whether a later revision can run the job.
 //!
-//! The column `types` has the digest of the caller's types, a space, and the caller's signature. Hosts up to Weft 0.3 store only
-//! the digest, and reject anything else. The names of the parameters are therefore also stored as the fourth word of the column
-//! `trace`, which all versions ignore. They keep a job without a signature from running with moved parameters.
+//! The column `types` has the digest of the caller's types, a space, and the caller's signature. A job has only the digest if its
+//! signature is long, and so have many jobs that releases up to 0.6 have stored. The names of its parameters are then the fourth word
+//! of the column `trace`. They keep a job without a signature from running with moved parameters.
 
 use weft_engine::component::description::Function;
 use weft_lattice::codec::{Fit, FunctionType};

@@ -279,7 +279,7 @@ async fn run_jobs(
                 last = done;
                 accessor.with(|mut store| {
                     store.data_mut().is_spent = is_spent;
-                    store.data_mut().end_request(&call);
+                    store.data_mut().requests.end(&call);
                 });
             }
             Some(job) = inbox.recv() => {

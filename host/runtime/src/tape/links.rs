@@ -49,7 +49,7 @@ impl Exchange {
     pub(crate) fn times_out(&self, options: &LinkOptions, has_failed: bool) -> Option<bool> {
         let player = self.tape.player()?;
         let call = self.recorded()?;
-        // Weft 0.3 has recorded neither times nor attempts.
+        // Recordings of Weft 0.3 have neither times nor attempts.
         let Some(duration_us) = call.duration_us else {
             return Some(false);
         };

@@ -104,7 +104,9 @@ impl Joining<'_> {
             joined = self.mesh.join(context).await;
         }
         match joined {
-            Err(error) if is_new || matches!(error, JoinError::Duplicate(_)) => Err(error.into()),
+            Err(error) if is_new || matches!(error, JoinError::Duplicate(_) | JoinError::Unsupported(_)) => {
+                Err(error.into())
+            }
             Err(error) => {
                 tracing::error!(
                     error = weft_capabilities::error_chain(&error),

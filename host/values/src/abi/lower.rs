@@ -68,8 +68,8 @@ impl<T> Writer<'_, '_, T> {
                 let fields = types[record].fields.iter();
                 if !fields
                     .clone()
-                    .map(|field| &field.name)
-                    .eq(values.iter().map(|(name, _)| name))
+                    .map(|field| &*field.name)
+                    .eq(values.iter().map(|(name, _)| name.as_str()))
                 {
                     return Err(Mismatch.into());
                 }
@@ -79,7 +79,7 @@ impl<T> Writer<'_, '_, T> {
             }
 
             (InterfaceType::Variant(variant), Value::Variant(name, payload)) => {
-                let (at, _, ty) = types[variant].cases.get_full(name).ok_or(Mismatch)?;
+                let (at, _, ty) = types[variant].cases.get_full(name.as_str()).ok_or(Mismatch)?;
                 self.case(&types[variant].info, (at, *ty), payload.as_deref(), place)
             }
             (InterfaceType::Option(option), Value::Option(payload)) => {
@@ -127,9 +127,11 @@ impl<T> Writer<'_, '_, T> {
             (InterfaceType::U32, Value::U32(number)) => *number,
             (InterfaceType::Float32, Value::F32(number)) => number.to_bits(),
             (InterfaceType::Char, Value::Char(letter)) => u32::from(*letter),
-            (InterfaceType::Enum(cases), Value::Enum(name)) => types[cases].names.get_index_of(name)? as u32,
+            (InterfaceType::Enum(cases), Value::Enum(name)) => {
+                types[cases].names.get_index_of(name.as_str())? as u32
+            }
             (InterfaceType::Flags(flags), Value::Flags(set)) => set.iter().try_fold(0, |bits, name| {
-                Some(bits | 1_u32.checked_shl(types[flags].names.get_index_of(name)? as u32)?)
+                Some(bits | 1_u32.checked_shl(types[flags].names.get_index_of(name.as_str())? as u32)?)
             })?,
             _ => return None,
         };

@@ -226,8 +226,7 @@ async fn fetch(client: &HttpClient, url: &str) -> Result<Document, String> {
         body = plain.into();
     }
 
-    let document: Value =
-        serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body)).unwrap_or_default();
+    let document: Value = serde_json::from_slice(body.trim_prefix("\u{feff}".as_bytes())).unwrap_or_default();
     let keys = document["keys"].as_array().ok_or("the response is not JSON with a list of `keys`; an OpenID configuration names the right URL as `jwks_uri`")?;
     if keys.len() > KEYS_MAX {
         return Err(format!("the set has more than {KEYS_MAX} keys"));

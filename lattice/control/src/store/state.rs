@@ -24,7 +24,7 @@ use super::codec::{MemberChanges, decode_entry, encode_entry};
 use super::digest::Digest;
 use super::snapshot::{Head, ROWS_MAX, Received};
 
-/// The file format of a store with one controller. Weft 0.1.0 can open it.
+/// The file format of a store with one controller.
 const FORMAT_SINGLE: u64 = 1;
 
 /// The file format of a replicated store. It locks out versions without Raft, which would change the file without the

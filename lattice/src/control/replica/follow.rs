@@ -289,7 +289,7 @@ fn continues_history(
     told: Option<Relation>,
     at: Index,
 ) -> Result<bool, FollowError> {
-    // Weft 0.1.0 does not send the relation: then the id must be the same, and the index not lower.
+    // Without a relation, as in a copy on disk, the id must be the same, and the index not lower.
     let relation = told.unwrap_or_else(|| {
         let is_earlier = store == copy.store && copy.index <= at || copy.index == Index(0);
         if is_earlier {

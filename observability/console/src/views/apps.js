@@ -162,8 +162,7 @@ export async function app(reader, params) {
     reader.optional("/v1/events", { name, tail: 200 }, 4),
     reader.get("/v1/actors", {}, 4),
     problemsOf(reader, name),
-    // A host of an older version has no policies.
-    reader.get("/v1/policies", { name: name.split("/")[0] }, 10).catch(() => undefined),
+    reader.optional("/v1/policies", { name: name.split("/")[0] }, 10),
     recordingsOf(reader, "Latest recorded failures", { name, failed: true, limit: 5 }),
     detailsOf(reader, name),
     reader.curves({ name }),

@@ -79,8 +79,6 @@ export async function logs(reader, { actor, host, level }) {
     reader.get("/v1/actors", {}, 10),
     reader.optional("/v1/hosts"),
   ]);
-  // A host of an older version ignores `until`.
-  const inTime = lines.filter(({ timestamp }) => !to || seconds(timestamp) <= to);
   const limits = `The page shows the last ${SHOWN_MAX} matching lines, newest first. The chart and the text filter cover the last ${READ_MAX} lines of each host.`;
   return [
     heading(
@@ -95,8 +93,8 @@ export async function logs(reader, { actor, host, level }) {
       select("Actor", "actor", [["", "All actors"], ...actors.map(({ name }) => [name, short(name)])]),
       windows(),
     ),
-    volumeChart(inTime.filter(isWanted)),
-    logTable(inTime, SHOWN_MAX, true),
+    volumeChart(lines.filter(isWanted)),
+    logTable(lines, SHOWN_MAX, true),
     html`<p class="muted">${limits}</p>`,
   ];
 }

@@ -13,8 +13,7 @@ const save = (id) =>
 
 /** A section that is empty if nothing was recorded. @param {import("../api.js").Reader} reader @param {string} title @param {Query} query */
 export async function recordingsOf(reader, title, query) {
-  // A host of an older version has no recordings.
-  const listed = await reader.get("/v1/recordings", query, 4).catch(() => undefined);
+  const listed = await reader.optional("/v1/recordings", query, 4);
   if (!listed?.recordings.length) return "";
   return section(
     title,

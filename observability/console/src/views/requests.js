@@ -32,8 +32,6 @@ export function requestSummary({ requests, statuses = [] }, app) {
   const rejected = requests.rejected ?? 0;
   const routed = statuses.filter(({ name }) => name !== NO_ROUTE);
   const unrouted = sumOf(statuses) - sumOf(routed);
-  // A host of an older version reports no statuses, and counts a rejected request as good.
-  const unknown = calls - sumOf(statuses);
   const tone = successTone(calls - errors - rejected, errors, calls);
   const figures = [
     ["Good", `${goodPercent(calls - errors - rejected, calls)}%`, tone === "good" ? "" : tone],
@@ -48,7 +46,6 @@ export function requestSummary({ requests, statuses = [] }, app) {
       <h2>Requests of users <span class="muted">${windowText()}</span></h2>
       ${statusesOf(routed, app)}
       ${unrouted ? badge(html`no route × <b>${unrouted.toLocaleString("en")}</b>`, "warn") : ""}
-      ${unknown > calls / 100 ? badge(`${unknown.toLocaleString("en")} without a status, which may be rejected`, "warn") : ""}
     </div>
     <dl>
       ${figures.map(

@@ -153,13 +153,6 @@ export async function trace(reader, wanted) {
       ? spanTable(rows, start)
       : html`<p>No host has this trace in memory. A busy host keeps ordinary requests only briefly.</p>`,
     html`<p class="muted">${notes}${is_truncated ? "More spans are not shown." : ""}</p>`,
-    // A host of an older version sends all its lines.
-    section(
-      "Log",
-      logTable(
-        lines.filter((line) => line.root_id),
-        1000,
-      ),
-    ),
+    section("Log", logTable(lines, 1000)),
   ];
 }

@@ -156,7 +156,7 @@ impl Shop {
             .args(["doctor", "--exit-code", "--data"])
             .arg(&self.entry()?.data)
             .output()?;
-        Ok((output.status.code() == Some(1)).then(|| String::from_utf8_lossy(&output.stdout).into_owned()))
+        Ok((output.status.code() == Some(1)).then(|| String::from_utf8_lossy_owned(output.stdout)))
     }
 
     /// The address of a host's metrics, which is the same for each of its runs.

@@ -42,7 +42,7 @@ pub(super) fn run(project: &Project, args: &super::Args, drill: Drill) -> anyhow
         Drill::Production => weft.clone(),
         Drill::Recovery => {
             setup::run(project, &[Tool::Releases])?;
-            weft_servers::program("releases", "weft-eb12a7ca")
+            weft_servers::program("releases", "weft-released")
         }
     };
     build_apps(project, &first, &scratch.join("app"))?;
@@ -59,7 +59,7 @@ pub(super) fn run(project: &Project, args: &super::Args, drill: Drill) -> anyhow
     let script = match drill {
         Drill::Production => "drill.py",
         Drill::Recovery => {
-            write_package(&first, "0.5.0", "package/released")?;
+            write_package(&first, "0.6.0", "package/released")?;
             "recovery.py"
         }
     };

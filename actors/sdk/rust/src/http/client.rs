@@ -261,7 +261,7 @@ impl Answer {
         let status = self.status();
         let bytes = self.bytes().await?;
         // Some servers send a byte order mark, which JSON does not allow.
-        serde_json::from_slice(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes)).map_err(|error| {
+        serde_json::from_slice(bytes.trim_prefix(b"\xef\xbb\xbf")).map_err(|error| {
             RequestError::new(format_args!(
                 "the response with the status {status} is not the expected JSON: {error}"
             ))

@@ -39,7 +39,7 @@ fn text_of(element: Value) -> String {
 
 /// Returns the elements of an array as text. An inner array stays one element.
 pub(super) fn elements(text: &str) -> Option<Vec<Value>> {
-    let inside = text.strip_prefix('{')?.strip_suffix('}')?;
+    let inside = text.strip_circumfix('{', '}')?;
     let mut all = Vec::new();
     let mut start = 0;
     let mut depth = 0_usize;

@@ -21,7 +21,7 @@ fn is_time<T: ?Sized>() -> bool {
 fn parts(text: &str) -> Option<Parts<'_>> {
     let (date, rest) = text.split_once(['T', ' ']).filter(|(date, _)| date.len() == 10)?;
     let (time, rest) = rest.split_at_checked(8)?;
-    let rest = rest.strip_prefix('.').unwrap_or(rest);
+    let rest = rest.trim_prefix('.');
     let (fraction, zone) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
     Some(Parts {
         date,

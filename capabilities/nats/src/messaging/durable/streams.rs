@@ -1,8 +1,8 @@
 //! Creates the stream of messages and the stream of dead letters, and makes them store the subjects of their apps.
 //!
 //! A stream answers every request on its subjects, and no two streams may share a subject. A new stream therefore claims only
-//! the subjects of the apps that use it, and hosts add subjects as further apps begin to use it. Hosts up to 0.3 accept only
-//! a stream that has the subjects of all apps. No stream is ever narrowed, and an operator's stream is never changed.
+//! the subjects of the apps that use it, and hosts add subjects as further apps begin to use it. A stream that an
+//! earlier release has created may have the subjects of all apps. No stream is ever narrowed, and an operator's stream is never changed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use tokio::time::sleep;
 use weft_capabilities::{Backoff, Scope};
 
 use super::{DEAD, StreamOptions};
-use crate::connect::OlderHosts;
 use crate::error::Reason;
 use crate::jetstream::{self, Failure, StreamConfig, StreamInfo, code, nanos};
 use crate::lattice::catalog;
@@ -32,7 +31,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// The two streams of a provider.
 pub(super) struct Streams {
     options: StreamOptions,
-    older_hosts: OlderHosts,
     /// The patterns of the other apps that have used the provider on this host.
     claimed: Mutex<BTreeSet<String>>,
     /// The size and the age that the main stream last had as limits. A provider sets its own limits only once, because it may connect
@@ -41,10 +39,9 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    pub(super) fn new(options: StreamOptions, older_hosts: OlderHosts) -> Self {
+    pub(super) fn new(options: StreamOptions) -> Self {
         Self {
             options,
-            older_hosts,
             claimed: Mutex::default(),
             limits: Mutex::default(),
         }
@@ -83,13 +80,9 @@ impl Streams {
                 .chain(&self.options.subjects)
                 .cloned(),
         );
-        let first = async {
-            let all_apps = self.older_hosts.are_found().await.then(|| ALL_APPS.to_owned());
-            wanted.iter().cloned().chain(all_apps).collect()
-        };
         let kept = json!({ "retention": "interest", "discard": "new" });
         let main = self
-            .make(connection, &self.options.name, first, &wanted, kept)
+            .make(connection, &self.options.name, &wanted, &wanted, kept)
             .await?;
 
         *self.limits.lock() = Some((main.max_bytes.cast_unsigned(), main.max_age));
@@ -106,7 +99,7 @@ impl Streams {
             &wanted
         });
         let dead = json!({ "retention": "limits", "discard": "old" });
-        self.make(connection, &self.options.dead(), async { first }, &wanted, dead)
+        self.make(connection, &self.options.dead(), &first, &wanted, dead)
             .await
             .map(drop)
     }
@@ -116,7 +109,7 @@ impl Streams {
         &self,
         connection: &Connection,
         name: &str,
-        first: impl Future<Output = Vec<String>>,
+        first: &[String],
         wanted: &[String],
         config: Value,
     ) -> Result<StreamConfig, Reason> {
@@ -131,8 +124,7 @@ impl Streams {
 
         let info = match jetstream::info::<StreamInfo>(connection, name).await {
             Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_NOT_FOUND => {
-                let subjects = first.await;
-                self.create(connection, name, &subjects, config).await
+                self.create(connection, name, first, config).await
             }
             found => found,
         };
@@ -217,14 +209,6 @@ impl Streams {
             return Err(Reason::away(format!(
                 "the stream {name} exists, but lacks the subject `{subject}`: add the subject to the stream, or \
                  choose another stream after the subscribers have finished the waiting messages"
-            )));
-        }
-
-        // An older host looks for its own subjects, and does not accept a wider pattern in their place.
-        if found.subjects.iter().any(|stored| covers(subject, stored)) && self.older_hosts.are_present() {
-            return Err(Reason::away(format!(
-                "`{subject}` would replace a subject of the stream {name} that older hosts may need: update all \
-                 hosts first"
             )));
         }
 

@@ -1,7 +1,7 @@
 //! The lattices that use a group, which are recorded in the metadata of its consumer.
 //!
-//! Metadata can only be replaced as a whole. A record can therefore be lost to a simultaneous change, or to a host of Weft 0.3 that
-//! joins the group. Its lattice writes it again at its next check.
+//! Metadata can only be replaced as a whole. A record can therefore be lost to a simultaneous change.
+//! Its lattice writes it again at its next check.
 
 use std::time::Duration;
 

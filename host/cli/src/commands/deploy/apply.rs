@@ -223,7 +223,6 @@ pub(crate) fn prepare(
         ));
     }
 
-    super::older_leader::check(client, &deployment)?;
     let signatures = required_signatures(client, &deployment, registries)?;
     let app = deployment.manifest.app.value.clone();
 
@@ -259,7 +258,7 @@ fn required_signatures(
         return Ok(Vec::new());
     }
     let request = ops::LIST_POLICIES.query(&ByName::new(deployment.manifest.app.value.namespace()));
-    // A host of an earlier version has no policies. After any other failure, the deploy names what is missing.
+    // If the policies cannot be read, the deploy names what is missing.
     let policies = client
         .send::<_, Policies>(&request)
         .map(|list| list.policies)

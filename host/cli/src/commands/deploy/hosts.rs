@@ -34,11 +34,11 @@ pub(crate) fn check_app(client: &AdminClient, app: &str) -> Result<(), Failure> 
             mut conditions,
             unanswered,
             ..
-        } = read(client, &request)?.unwrap_or_default();
+        } = read(client, &request)?;
 
         waiting.retain(|provider| match &provider.starting_on {
             Some(hosts) => provider.served_on.is_empty() || !hosts.is_empty(),
-            // A host of Weft 0.3 has answered, so only the conditions show a new process that fails.
+            // No host has reported on the process yet, so only the conditions show a new process that fails.
             None => {
                 started.elapsed() < CONDITION_WAIT
                     || conditions
@@ -88,8 +88,7 @@ fn providers_with_commands(client: &AdminClient, app: &str) -> Result<Vec<Provid
         let parts = provider.name.rsplit_once('/');
         provider.command.is_some() && parts.is_some_and(|(full, _)| is_name_of(full, app))
     };
-    let providers = listed.into_iter().flat_map(|list| list.providers);
-    Ok(providers.filter(is_wanted).collect())
+    Ok(listed.providers.into_iter().filter(is_wanted).collect())
 }
 
 /// Returns whether `condition` says that a host cannot run an actor of the deployed revision of `app`.
@@ -148,12 +147,10 @@ fn report(
     Err(Failure::text(Exit::Failed, text))
 }
 
-/// Returns `None` if the host refuses the query, as hosts of older versions may.
-fn read<T: DeserializeOwned>(client: &AdminClient, request: &ApiRequest<T>) -> Result<Option<T>, Failure> {
-    match client.get_with_retries(request) {
-        Err(failure) if failure.exit == Exit::Input => Ok(None),
-        answer => answer.map(Some).map_err(|failure| unconfirmed(&failure)),
-    }
+fn read<T: DeserializeOwned>(client: &AdminClient, request: &ApiRequest<T>) -> Result<T, Failure> {
+    client
+        .get_with_retries(request)
+        .map_err(|failure| unconfirmed(&failure))
 }
 
 fn describe(

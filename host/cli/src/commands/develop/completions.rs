@@ -40,7 +40,7 @@ const BASH_WITH_COLONS: &str = r#"_weft_with_colons() {
 pub(crate) fn run<C: CommandFactory>(args: &Completions) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut C::command(), "weft", &mut script);
-    let mut script = String::from_utf8_lossy(&script).into_owned();
+    let mut script = String::from_utf8_lossy_owned(script);
     if args.shell == Shell::Bash {
         script = BASH_WITH_COLONS.to_owned()
             + &script.replace("complete -F _weft ", "complete -F _weft_with_colons ");

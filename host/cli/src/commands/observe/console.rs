@@ -23,7 +23,6 @@ use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::sync::OnceCell;
 use weft_api::ops;
-use weft_api::problems::Problems;
 use weft_control_plane::shutdown::Signals;
 use weft_host::admin::transport::problem::Problem;
 use weft_host::admin::transport::server::serve_until;
@@ -96,10 +95,6 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
                 get(pass_on).post(pass_on).with_state(upstream.clone()),
             )
             .route(
-                ops::LIST_PROBLEMS.path,
-                get(problems).with_state(upstream.clone()),
-            )
-            .route(
                 ops::DELETE_CORDON.path,
                 delete(pass_on).with_state(upstream.clone()),
             )
@@ -154,11 +149,6 @@ async fn pass_on(
         .exchange(request, body, shared, for_browser)
         .await;
     answered.map_err(unreachable)
-}
-
-async fn problems(State(upstream): State<Arc<Upstream>>) -> Result<axum::Json<Problems>, Problem> {
-    let found = crate::client::problems::fetch(&upstream.endpoint, &upstream.for_reads).await;
-    found.map(axum::Json).map_err(unreachable)
 }
 
 fn unreachable(failure: Failure) -> Problem {

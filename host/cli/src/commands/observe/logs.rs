@@ -80,7 +80,7 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
     let show = |line: &str| print(&formatted(line));
 
     let Some(id) = args.invocation.as_ref().filter(|_| !args.follow) else {
-        let mut reader = Reader::new(&client, query, (args.since, args.level));
+        let mut reader = Reader::new(&client, query);
         reader.past()?.iter().try_for_each(|line| show(line))?;
         if !args.follow {
             return Ok(());
@@ -92,16 +92,12 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
     let mut lines = Vec::new();
     client.lines(&request, |line| {
         let fields: Value = serde_json::from_str(line).unwrap_or_default();
-        // Filter here, because a host of an older version sends all its lines. Lines with the target `weft` report
-        // missing logs.
-        if fields["root_id"].is_string() || fields["target"] == "weft" {
-            lines.push((
-                fields["timestamp"]
-                    .as_str()
-                    .and_then(|time| time.parse::<Timestamp>().ok()),
-                line.to_owned(),
-            ));
-        }
+        lines.push((
+            fields["timestamp"]
+                .as_str()
+                .and_then(|time| time.parse::<Timestamp>().ok()),
+            line.to_owned(),
+        ));
         Ok(())
     })?;
     lines.sort_by_key(|(time, _)| *time);

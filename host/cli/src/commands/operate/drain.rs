@@ -297,10 +297,7 @@ fn move_work(client: &AdminClient, drain: &Order<'_>, output: Output) -> Result<
         }
 
         drained.reasons.extend(work::wait_for_running_work(client, own)?);
-        let other_names = Vec::from_iter(others.hosts.keys());
-        drained
-            .reasons
-            .extend(work::stranded_queues(client, own, &other_names)?);
+        drained.reasons.extend(work::stranded_queues(client, own)?);
         if !drain.keep_data {
             drained.reasons.extend(abandoned_files(client, own)?);
         }

@@ -107,9 +107,9 @@ struct Cancel {
 
 pub(crate) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
     let cancel = match &provider.command {
-        Command::Backup(wanted) => return backup::back_up(wanted, output).map_err(if_host_is_older),
-        Command::Backups(wanted) => return backup::list(wanted, output).map_err(if_host_is_older),
-        Command::Restore(wanted) => return backup::restore(wanted, output).map_err(if_host_is_older),
+        Command::Backup(wanted) => return backup::back_up(wanted, output),
+        Command::Backups(wanted) => return backup::list(wanted, output),
+        Command::Restore(wanted) => return backup::restore(wanted, output),
         Command::Cancel(cancel) => cancel,
         Command::Move(wanted) => return move_to_host(wanted, output),
     };
@@ -126,16 +126,6 @@ pub(crate) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
             cancelled.read()?.provider
         )),
     }
-}
-
-/// Explains the answer of a host that lacks the routes for backups.
-fn if_host_is_older(failure: Failure) -> Failure {
-    if !failure.message.contains("there is nothing here") {
-        return failure;
-    }
-    let text = "the host that answered runs a version of weft that does not support backups: update that host, or \
-        connect to a newer host with --data or --server";
-    Failure::text(failure.exit, text)
 }
 
 /// Moves the data of a provider to another host, and waits until that is done.
@@ -188,7 +178,7 @@ pub(crate) fn migrate_data(
     options: &MigrationOptions,
     output: Output,
 ) -> Result<(), Failure> {
-    let mut body = BeginMoves {
+    let body = BeginMoves {
         manifest: deploy.manifest.clone(),
         file: deploy.file.clone(),
         replace: options.replace,
@@ -213,27 +203,7 @@ pub(crate) fn migrate_data(
         unchanged,
         notes,
         ..
-    } = match begun {
-        Err(failure)
-            if failure.message.contains("unknown field `deploy`")
-                || failure.message.contains("unknown field `leave_behind`") =>
-        {
-            let older =
-                "the leading controller runs an older version, which does not check the stores before a copy";
-            if options.replace {
-                let text = format!(
-                    "{older}: update that controller first, because --replace would empty the store if the old and \
-                     new settings point to the same store"
-                );
-                return Err(Failure::text(Exit::Failed, text));
-            }
-
-            print_stderr(&format!("weft: warning: {older}"));
-            (body.deploy, body.leave_behind) = (None, false);
-            client.send(&ops::BEGIN_MOVES.body(&body))?
-        }
-        begun => begun?,
-    };
+    } = begun?;
 
     for note in notes {
         print_stderr(&format!("weft: {note}"));
@@ -334,8 +304,7 @@ fn print_report(client: &AdminClient, name: &str, revisions: Range<u64>) {
     let lines: Vec<_> = events.iter().filter_map(line).collect();
     let Some((latest, _)) = lines.last() else {
         return print_stderr(&format!(
-            "weft: warning: the leading controller has not reported a comparison of {name}; version 0.3 and earlier do not read \
-             a copy back"
+            "weft: warning: the leading controller has not reported a comparison of {name}"
         ));
     };
     for (_, line) in lines.iter().filter(|(index, _)| index == latest) {

@@ -1,10 +1,10 @@
 //! `weft token`: named tokens of the admin API over TCP.
 
-use weft_api::{ByName, Changed, DeleteToken, PutToken, Tokens, ops};
+use weft_api::{Changed, DeleteToken, PutToken, ops};
 use weft_compose::token::Role;
 use weft_engine::digest::Digest;
 
-use crate::client::admin::{AdminClient, Answer, Endpoint, HostArgs};
+use crate::client::admin::{Answer, HostArgs};
 use crate::client::applied::wait_until_applied;
 use crate::commands::deploy::apply;
 use crate::commands::observe::get::{self, Get, Kind};
@@ -76,7 +76,6 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
 
             let client = host.client()?;
             let _: Changed = client.send(&ops::PUT_TOKEN.body(&request))?;
-            warn_if_without_member(&client, &request.name);
 
             if output == Output::Json {
                 return print_json(
@@ -100,25 +99,6 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             apply::show(&changed, output)?;
             wait_until_applied(&client, changed.read()?.index, output)
         }
-    }
-}
-
-/// Warns if the token `name` has lost the member that has just created it.
-fn warn_if_without_member(client: &AdminClient, name: &str) {
-    let has_credentials =
-        matches!(&client.endpoint, Endpoint::Lattice(settings, _) if settings.user().is_some());
-    let listed = has_credentials
-        .then(|| {
-            client
-                .send::<_, Tokens>(&ops::LIST_TOKENS.query(&ByName::new(name)))
-                .ok()
-        })
-        .flatten();
-    if listed.is_some_and(|listed| listed.tokens.iter().any(|token| token.member.is_none())) {
-        print_stderr(
-            "weft: warning: the token may name no member, for example because a controller runs Weft 0.3: revoking your \
-             credentials would not revoke it",
-        );
     }
 }
 

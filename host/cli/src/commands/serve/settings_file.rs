@@ -82,7 +82,7 @@ pub(crate) fn flags<A: Args>(file: &Path, matches: &ArgMatches) -> Result<Vec<Os
 /// The first line of clap's error message; the others are hints for a command line.
 fn first_line(error: &str) -> String {
     let line = error.lines().next().unwrap_or_default();
-    line.strip_prefix("error: ").unwrap_or(line).to_owned()
+    line.trim_prefix("error: ").to_owned()
 }
 
 #[cfg(test)]

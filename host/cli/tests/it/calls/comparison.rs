@@ -134,40 +134,18 @@ async fn ten_thousand_exchanges_end_alike() {
 #[tokio::test]
 #[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
 async fn released_host_on_either_side_breaks_no_exchange() {
-    compare_with_release(crate::support::RELEASE_0_3).await;
-}
-
-#[tokio::test]
-#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
-async fn released_host_of_0_4_on_either_side_breaks_no_exchange() {
-    compare_with_release(crate::support::RELEASE_0_4).await;
-}
-
-#[tokio::test]
-#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
-async fn released_host_of_0_5_on_either_side_breaks_no_exchange() {
-    compare_with_release(crate::support::RELEASE_0_5).await;
-}
-
-async fn compare_with_release(release: &str) {
-    let before = Pair::of([released_command(release), released_command(release)]).await;
+    let before = Pair::of([released_command(), released_command()]).await;
     let mixed = [
-        ("caller", Pair::of([released_command(release), command()]).await),
-        ("callee", Pair::of([command(), released_command(release)]).await),
+        ("caller", Pair::of([released_command(), command()]).await),
+        ("callee", Pair::of([command(), released_command()]).await),
     ];
     assert_none(0..1_000, 48, 100, async |plan| {
         let expected = before.on_one_host(plan).await;
-        // Released hosts lose the headers after the 256th, even in an exchange that does not show it.
-        if plan.headers > 256 || before.across(plan).await != expected {
+        if before.across(plan).await != expected {
             return None;
         }
         for (side, pair) in &mixed {
             let seen = pair.across(plan).await;
-            // If its actor traps while a released callee waits for the start of the body, it sends an error instead of the head.
-            let traps = plan.steps.last().is_some_and(|step| step == "trap");
-            if *side == "callee" && traps && seen.client.contains("complete ErrorCode::") {
-                continue;
-            }
             // One new host can repair an exchange that released hosts get wrong even on one host.
             if seen == expected || seen == mixed[0].1.on_one_host(plan).await {
                 continue;

@@ -36,9 +36,12 @@ async fn guests_telemetry_joins_that_of_the_host_within_bounds() {
     assert_has(&own.raw, "cache missed");
     assert_has(&weft.cli(&["trace", &trace]).await, "load basket");
     eventually("the record is logged", async || {
-        weft.log()
-            .lines()
-            .any(|line| line.contains("basket is empty shop.region=north") && line.contains(&trace))
+        weft.log().lines().any(|line| {
+            line.contains(r#""message":"basket is empty""#)
+                && line.contains("shop.region")
+                && line.contains("north")
+                && line.contains(&trace)
+        })
     })
     .await;
 

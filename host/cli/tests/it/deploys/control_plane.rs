@@ -11,8 +11,9 @@ mod world;
 use std::time::Duration;
 
 use weft_api::ConditionKind;
-use weft_compose::release::Release;
+use weft_compose::release::{Release, Requirement};
 use weft_compose::rollout::Phase;
+use weft_control_plane::mesh::LatticeView;
 
 use self::world::{World, store};
 use crate::support::assert_has;
@@ -22,19 +23,30 @@ const SPREAD: &str = "placement: { hosts: 1, hostLabels: { role: worker } }";
 const SLOW_ROLLOUT: &str = "rollout: { steps: [10%, 50%], each: 10m, maxErrors: 1% }";
 
 #[tokio::test(start_paused = true)]
-async fn setting_is_refused_until_the_older_host_is_upgraded_and_the_refusal_changes_nothing() {
+async fn new_feature_is_refused_until_the_older_host_is_upgraded() {
     let world = World::start(&["b"]).await;
-    world.lattice.edit("b", |host| host.level = Release::V0_2.level());
-    let refused = world.deploy("", "record: failures").await.unwrap_err();
-    assert_has(
-        &refused,
-        "b runs a version that does not support the key `record`",
-    );
-    assert!(world.desired().await.apps.is_empty());
-    world.deploy("env: { A: b }", "").await.unwrap();
+    let view: &dyn LatticeView = &*world.lattice;
+    let require = |since| {
+        view.require(Requirement {
+            since,
+            what: "the feature".into(),
+        })
+    };
 
-    world.lattice.edit("b", |host| host.level = Release::V0_3.level());
-    world.deploy("", "record: failures").await.unwrap();
+    world
+        .lattice
+        .edit("b", |host| host.level = Release::OLDEST.level());
+    assert_has(
+        &require(Release::CURRENT).unwrap_err().to_string(),
+        "b runs a version that does not support the feature",
+    );
+    require(Release::OLDEST).unwrap();
+    world.deploy("env: { A: b }", "record: failures").await.unwrap();
+
+    world
+        .lattice
+        .edit("b", |host| host.level = Release::CURRENT.level());
+    require(Release::CURRENT).unwrap();
 }
 
 #[tokio::test(start_paused = true)]

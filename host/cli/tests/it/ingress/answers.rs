@@ -40,6 +40,23 @@ fn served_at(guest_name: &str, route: &str) -> Weft {
 }
 
 #[tokio::test]
+async fn guest_may_drop_its_request_first_and_use_any_status_and_authority_that_http_can_carry() {
+    let weft = Weft::start(&[FAULT], &[]);
+
+    assert_eq!(weft.get("/drop-request").await.status, 200);
+    for status in [599, 600, 999] {
+        let reply = weft
+            .get(&format!("/length?announce=1&write=1&status={status}"))
+            .await;
+        assert_eq!(reply.status, status);
+    }
+    for (authority, result) in [("user@a", "Ok(())\n"), ("a:", "Ok(())\n"), ("a%20b", "Err(())\n")] {
+        let reply = weft.get(&format!("/authority?is={authority}")).await;
+        assert_eq!(reply.text(), result, "{authority}");
+    }
+}
+
+#[tokio::test]
 async fn responses_that_must_have_no_body_have_none_whatever_the_guest_writes() {
     let weft = Weft::start(&[FAULT], &[]);
     let mut over_http2 = http2(weft.http).await;

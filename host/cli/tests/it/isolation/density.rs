@@ -209,8 +209,19 @@ mod slow {
         assert!(metric(&weft, LOADS).await >= 2);
     }
 
-    /// Releasing memory after a peak depends on this behaviour of wasmtime 48: its pool keeps the pages of unused slots
-    /// until their component is unloaded.
+    #[tokio::test]
+    async fn memory_of_unused_slots_is_released_after_a_peak_and_the_component_stays_loaded() {
+        let weft = again(deployed(&[FAULT]), &["--no-instance-restore"]);
+        let peak = join_all((0..900).map(|_| weft.get("/fault/sleep?ms=4000")));
+        let (replies, ()) = tokio::join!(peak, weft.wait_until_live(900));
+        assert!(replies.iter().all(|reply| reply.status == 200));
+
+        wait_for_metric(&weft, "weft_pool_memories_warm_size_bytes ", |bytes| bytes == 0).await;
+
+        assert_eq!(weft.get("/fault/ok").await.status, 200);
+        assert_eq!(metric(&weft, LOADS).await, 1);
+    }
+
     #[tokio::test]
     async fn memory_of_unused_slots_is_reused_and_released_when_the_component_is_unloaded() {
         const HELD: &str = "weft_pool_memories_warm_size_bytes ";

@@ -1,5 +1,7 @@
 //! Restored instances: an invocation sees nothing of the previous invocation, whatever a guest tries. Needs Linux 6.7.
 
+mod handles;
+
 use crate::support::guests::{ECHO, HELLO, HELLO_ASYNC, HELLO_JS, HELLO_PYTHON, MEMO};
 use crate::support::{AppFile, Weft, assert_has, get, guest, weft};
 
@@ -150,8 +152,7 @@ const ATTACKS: [Attack; 20] = [
         "",
         "(local.set $seen (call $take (i32.const 1)))
          (drop (call $take (local.get $mark)))",
-    )
-    .discarded("handles"),
+    ),
     attack(
         "stack",
         "(global $pointer (mut i32) (i32.const 65536))

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::Folder;
 use crate::support::guests::RELAY;
-use crate::support::{AppFile, RELEASE_0_4, Weft, assert_has, guest, released_command};
+use crate::support::{AppFile, Weft, assert_has, guest};
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../actors/sdk/tests/conformance");
 const BUILD_OF_TYPESCRIPT: &str = "node .weft-sdk/js/build.js in-ts";
@@ -85,31 +85,6 @@ async fn rust_passes_values_unchanged() {
     let host = start(&manifest(&guest(RELAY)));
     assert_eq!(values::changed(&host).await, [""; 0]);
     values::check_integers(&host).await;
-}
-
-#[tokio::test]
-#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
-async fn released_sdk_changes_integers_in_typescript() {
-    let (project, component) = project("in-ts", BUILD_OF_TYPESCRIPT);
-    project.write(
-        "app.yaml",
-        &format!("{{ apiVersion: weft/v1, name: old, actors: {{ a: {{ component: {component:?}, build: {BUILD_OF_TYPESCRIPT} }} }} }}"),
-    );
-
-    // That SDK has no awaited calls. The command builds the actor, and then reports its missing links.
-    project
-        .run("rm in-ts/tsconfig.json; sed -i '1c const call = (echo, value) => echo(value);' in-ts/app.ts");
-    assert_has(
-        &project.fails(&format!(
-            "{:?} build",
-            released_command(RELEASE_0_4).get_program()
-        )),
-        "built a",
-    );
-
-    let changed = values::changed(&start(&manifest(&component))).await.join("\n");
-    assert_has(&changed, "u32 3000000000 became");
-    assert_has(&changed, "s64 -5 became");
 }
 
 mod languages {

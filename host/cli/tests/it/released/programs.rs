@@ -1,23 +1,22 @@
-//! Checks that commands, flags, the admin API, manifests, wire messages and metrics lose nothing that a released build
-//! had.
+//! Checks that commands, flags, the admin API, manifests, wire messages and metrics lose nothing that the last
+//! release had. Manifests are checked against all releases, because a rollback parses a stored manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 use super::schema::{Comparison, Flow};
-use super::{read, releases};
+use super::{last_release, read, releases};
 use crate::support::weft;
 
 #[test]
-fn admin_api_stays_compatible_with_released_builds() {
+fn admin_api_stays_compatible_with_the_last_release() {
     let new: Value = serde_json::from_str(include_str!("../../../../../docs/openapi.json")).unwrap();
-    for release in releases() {
-        let old: Value = serde_json::from_str(&read(&release, "openapi.json")).unwrap();
-        let mut comparison = Comparison::new(&old, &new);
-        comparison.operations();
-        assert_eq!(comparison.lost, [""; 0], "{}", release.display());
-    }
+    let release = last_release();
+    let old: Value = serde_json::from_str(&read(&release, "openapi.json")).unwrap();
+    let mut comparison = Comparison::new(&old, &new);
+    comparison.operations();
+    assert_eq!(comparison.lost, [""; 0], "{}", release.display());
 }
 
 #[test]
@@ -46,20 +45,19 @@ fn commands(script: &str) -> BTreeMap<&str, BTreeSet<&str>> {
 }
 
 #[test]
-fn commands_keep_the_options_of_released_builds() {
+fn commands_keep_the_options_of_the_last_release() {
     let script = String::from_utf8(weft(&["completions", "bash"]).stdout).unwrap();
     let new = commands(&script);
-    for release in releases() {
-        let script = read(&release, "commands.bash");
-        let old = commands(&script);
-        assert!(old.len() > 20, "{old:?}");
-        for (name, options) in old {
-            let now = new
-                .get(name)
-                .unwrap_or_else(|| panic!("the command {name} is missing"));
-            let lost: Vec<_> = options.difference(now).collect();
-            assert_eq!(lost, [&""; 0], "{name}");
-        }
+    let release = last_release();
+    let script = read(&release, "commands.bash");
+    let old = commands(&script);
+    assert!(old.len() > 20, "{old:?}");
+    for (name, options) in old {
+        let now = new
+            .get(name)
+            .unwrap_or_else(|| panic!("the command {name} is missing"));
+        let lost: Vec<_> = options.difference(now).collect();
+        assert_eq!(lost, [&""; 0], "{name}");
     }
 }
 
@@ -82,15 +80,14 @@ fn vectors(text: &str) -> BTreeSet<&str> {
 
 /// Other tests check that the document matches the bytes that are written and read.
 #[test]
-fn wire_messages_keep_the_bytes_of_released_builds() {
+fn wire_messages_keep_the_bytes_of_the_last_release() {
     let new = vectors(include_str!("../../../../../lattice/wire.md"));
-    for release in releases() {
-        let text = read(&release, "wire.md");
-        let old = vectors(&text);
-        assert!(old.len() > 80, "{}", old.len());
-        let lost: Vec<_> = old.difference(&new).collect();
-        assert_eq!(lost, [&""; 0], "{}", release.display());
-    }
+    let release = last_release();
+    let text = read(&release, "wire.md");
+    let old = vectors(&text);
+    assert!(old.len() > 80, "{}", old.len());
+    let lost: Vec<_> = old.difference(&new).collect();
+    assert_eq!(lost, [&""; 0], "{}", release.display());
 }
 
 /// The name at `/metrics`, the kind, unit and attributes of each metric, from its row in the document.
@@ -108,19 +105,18 @@ fn metrics(text: &str) -> BTreeMap<&str, (Vec<&str>, BTreeSet<&str>)> {
 
 /// Another test checks that the document matches the metrics that are emitted.
 #[test]
-fn metrics_keep_the_names_units_and_attributes_of_released_builds() {
+fn metrics_keep_the_names_units_and_attributes_of_the_last_release() {
     let new = metrics(include_str!("../../../../../docs/reference/metrics.md"));
-    for release in releases() {
-        let text = read(&release, "metrics.md");
-        let old = metrics(&text);
-        assert!(old.len() > 60, "{}", old.len());
-        for (name, (form, attributes)) in old {
-            let (now, attributes_now) = new.get(name).unwrap_or_else(|| panic!("{name} is missing"));
-            assert_eq!(&form, now, "{name}");
-            assert!(
-                attributes.is_subset(attributes_now),
-                "{name}: {attributes:?}, {attributes_now:?}"
-            );
-        }
+    let release = last_release();
+    let text = read(&release, "metrics.md");
+    let old = metrics(&text);
+    assert!(old.len() > 60, "{}", old.len());
+    for (name, (form, attributes)) in old {
+        let (now, attributes_now) = new.get(name).unwrap_or_else(|| panic!("{name} is missing"));
+        assert_eq!(&form, now, "{name}");
+        assert!(
+            attributes.is_subset(attributes_now),
+            "{name}: {attributes:?}, {attributes_now:?}"
+        );
     }
 }

@@ -47,7 +47,9 @@ fn component(versions: &[(&str, &str)], own: &str, import: Option<&str>) -> Vec<
             continue;
         };
         for (name, function) in &resolve.interfaces[*id].functions {
-            let params = resolve.wasm_signature(AbiVariant::GuestExport, function).params;
+            let params = resolve
+                .wasm_signature(world, AbiVariant::GuestExport, function)
+                .params;
             let types: String = params
                 .iter()
                 .map(|ty| {
@@ -86,7 +88,7 @@ fn component(versions: &[(&str, &str)], own: &str, import: Option<&str>) -> Vec<
         (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) (global.get $end)
           (global.set $end (i32.and (i32.add (i32.add (global.get $end) (local.get 3)) (i32.const 7)) (i32.const -8)))))"#
     )).unwrap();
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false).unwrap();
     ComponentEncoder::default()
         .module(&module)
         .unwrap()

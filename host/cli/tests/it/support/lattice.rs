@@ -135,7 +135,6 @@ impl Lattice {
                 when(hosts_of(host).await, |all| {
                     let has_records = all.iter().any(|seen| seen["applied_index"] != 0);
                     let serves = |seen: &Value| {
-                        // Hosts up to 0.4 do not report `starting`.
                         seen["starting"] != true && (seen["applied_index"] != 0 || !has_records)
                     };
                     all.iter().filter(is_ours).all(serves)

@@ -164,7 +164,6 @@ impl Comparison<'_> {
             ));
         }
 
-        review.needs_conversions |= deployed != new && new.is_some_and(|new| fit(new).conversion.is_some());
         let unknown = (stored.is_none() && new.is_some()).then(|| {
             "the function has other parameters than when the jobs were stored, so they may fail".to_owned()
         });

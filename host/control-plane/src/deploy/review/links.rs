@@ -213,7 +213,6 @@ impl Comparison<'_> {
             .filter_map(|other| self.descriptions.fits(other, target))
             .flatten()
             .collect();
-        review.needs_conversions |= fits.iter().any(InterfaceFit::needs_conversions);
         let target = caller.link.target.name().unwrap_or_default();
         let caller = &caller.actor.name;
         let erased = InterfaceFit::erased_fields(&fits).into_iter();

@@ -28,8 +28,6 @@ pub(in crate::mesh) struct Participant {
     serving: Vec<Serving>,
     /// The details that this host has published last.
     details: Details,
-    /// Whether another host has this one's name.
-    has_name_conflict: bool,
     /// The members that count as gone, although no host of their region can report that.
     lost: BTreeSet<Address>,
 }
@@ -41,7 +39,6 @@ impl Participant {
             joined,
             serving,
             details: Details::default(),
-            has_name_conflict: false,
             lost: BTreeSet::new(),
         }
     }
@@ -96,8 +93,6 @@ impl Participant {
         let members = self.mesh.members();
         self.update_lost(&members);
         self.update_losses(&members, &members);
-        self.follow_versions();
-        self.log_name_conflict();
 
         self.mesh.clients.continuations.sweep();
         self.mesh.earlier.drop_unneeded(&members);
@@ -108,7 +103,7 @@ impl Participant {
         self.mesh.serve_namespaces(&desired).await;
     }
 
-    /// Lets commands find this controller only while it can serve them. Commands of older versions take the first answer.
+    /// Lets commands find this controller only while it can serve them.
     async fn offer_to_commands(&self) {
         let joined = &self.joined;
         let [_, calls, _] = &self.joined.transports;
@@ -175,11 +170,7 @@ impl Participant {
         self.update_lost(members);
         self.update_losses(before, members);
 
-        let with_version = members.iter().filter(|member| !member.details.http.is_empty());
-        let levels = with_version.map(|member| (member.host.name.clone(), member.details.level));
-        self.mesh.roster.departures.lock().update(levels.collect());
         self.mesh.roster.remember_mount_ids(members);
-        self.follow_versions();
 
         // At first, this host sees only itself.
         if let Some(fault) = self.mesh.control_fault().filter(|_| !before.is_empty()) {
@@ -191,9 +182,11 @@ impl Participant {
     /// Points the groups of actors, and the group of controllers, to the hosts that accept calls.
     fn update_groups(&self, members: &[Member]) {
         let own = &self.joined.address;
-        let others = members
-            .iter()
-            .filter(|member| member.host.address != *own && member.standing != Standing::Leaving);
+        let others = members.iter().filter(|member| {
+            member.host.address != *own
+                && member.standing != Standing::Leaving
+                && member.unsupported().is_none()
+        });
         let controllers = usable_controllers(others.clone());
 
         // Otherwise, a host with the controller's name would be asked for the records in its place.
@@ -251,19 +244,6 @@ impl Participant {
         losses.retain(|name| !evicted.contains(name));
     }
 
-    fn follow_versions(&self) {
-        let sends_patches = !self.mesh.view().reports_as_released();
-        self.joined.membership.set_sends_patches(sends_patches);
-    }
-
-    fn log_name_conflict(&mut self) {
-        let conflict = self.mesh.name_conflict(&self.joined);
-        if let Some(fault) = conflict.as_ref().filter(|_| !self.has_name_conflict) {
-            tracing::error!(fault, "two hosts have the same name");
-        }
-        self.has_name_conflict = conflict.is_some();
-    }
-
     /// Reports that this host has gone, and closes its connections.
     async fn leave(self) {
         // Other hosts reset this host's streams when they get the report, so it must not overtake the last frames.
@@ -285,9 +265,7 @@ impl Participant {
 
 /// The names of the controllers that have a store. An impaired controller counts only if all are impaired.
 fn usable_controllers<'a>(members: impl Iterator<Item = &'a Member> + Clone) -> BTreeSet<HostName> {
-    // A controller of Weft 0.1.0 always has a store.
-    let with_store = members
-        .filter(|member| member.host.controller && (member.details.is_member || member.details.level == 0));
+    let with_store = members.filter(|member| member.host.controller && member.details.is_member);
     let are_all_impaired = with_store.clone().all(|member| member.details.is_impaired);
 
     with_store

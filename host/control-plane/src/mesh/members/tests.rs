@@ -1,4 +1,4 @@
-//! Runs the membership of many hosts on a simulated network, with the details and the rule for patches of real hosts.
+//! Runs the membership of many hosts on a simulated network, with the details of real hosts.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -40,7 +40,7 @@ impl Work {
 }
 
 impl Host {
-    async fn start(sim: &Sim, number: usize, release: Release, is_listing: bool) -> Self {
+    async fn start(sim: &Sim, number: usize, is_listing: bool) -> Self {
         let region = format!("r{}", number % REGIONS);
         let details = Details {
             name: format!("host-{number}"),
@@ -50,7 +50,7 @@ impl Host {
             applied: 998,
             utilization: Some(5),
             store: Some("5".repeat(32)),
-            level: release.level(),
+            level: Release::CURRENT.level(),
             mount_id: "7".repeat(16),
             max_payload: Some(1 << 20),
             ..Details::default()
@@ -107,7 +107,6 @@ async fn follow(membership: Membership, list: MemberList, work: Arc<Work>) {
             evicted: &evicted,
         };
         let update = list.update(&batch, &suspicion);
-        membership.set_sends_patches(all_read_patches(&list.load(), None));
 
         work.updates.fetch_add(1, Relaxed);
         work.parsed.fetch_add(update.parsed, Relaxed);
@@ -119,7 +118,7 @@ async fn follow(membership: Membership, list: MemberList, work: Arc<Work>) {
 async fn lattice(sim: &Sim, len: usize) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 0..len {
-        hosts.push(Host::start(sim, number, Release::CURRENT, number < LISTING).await);
+        hosts.push(Host::start(sim, number, number < LISTING).await);
     }
     // A host that has started stops listening to its own heartbeat after ten seconds.
     sleep(Duration::from_millis(14_500)).await;
@@ -154,26 +153,16 @@ async fn bytes_of_commit(sim: &Sim, hosts: &mut [Host]) -> u64 {
     total(hosts) - start - 2 * idle
 }
 
-async fn commit_sends_a_tenth_of_the_released_bytes(len: usize) {
+async fn commit_sends_a_tenth_of_the_whole_entries(len: usize) {
     let sim = Sim::new(1, Faults::default());
     let mut hosts = lattice(&sim, len).await;
     let with_patches = bytes_of_commit(&sim, &mut hosts).await;
 
-    let last = hosts.last_mut().unwrap();
-    last.details.level = Release::V0_5.level();
-    last.apply_commit();
-    sleep(Duration::from_secs(4)).await;
-    let as_released = bytes_of_commit(&sim, &mut hosts).await;
-
     let pairs = (len * len) as u64;
     let whole_len = hosts[0].details.to_bytes().len() as u64;
     assert!(
-        as_released > pairs * whole_len,
-        "an older host got patches: {as_released} bytes"
-    );
-    assert!(
-        10 * with_patches <= as_released,
-        "{with_patches} bytes against {as_released}"
+        10 * with_patches <= pairs * whole_len,
+        "{with_patches} bytes for entries of {whole_len} bytes"
     );
     assert!(
         with_patches <= 20 * pairs,
@@ -182,8 +171,8 @@ async fn commit_sends_a_tenth_of_the_released_bytes(len: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn commit_among_300_hosts_sends_a_tenth_of_the_released_bytes() {
-    commit_sends_a_tenth_of_the_released_bytes(300).await;
+async fn commit_among_300_hosts_sends_a_tenth_of_the_whole_entries() {
+    commit_sends_a_tenth_of_the_whole_entries(300).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -223,7 +212,7 @@ async fn hosts_that_miss_digests_or_join_later_end_with_the_same_view() {
         });
         for number in 12..20 {
             hosts.iter_mut().for_each(Host::apply_commit);
-            hosts.push(Host::start(&sim, number, Release::CURRENT, true).await);
+            hosts.push(Host::start(&sim, number, true).await);
             sleep(Duration::from_millis(1_100)).await;
         }
         sim.set_faults(Faults::default());
@@ -262,7 +251,7 @@ async fn list_that_lags_behind_the_reports_catches_up_and_drops_the_hosts_that_h
 
 mod slow {
     #[tokio::test(start_paused = true)]
-    async fn commit_among_1000_hosts_sends_a_tenth_of_the_released_bytes() {
-        super::commit_sends_a_tenth_of_the_released_bytes(1_000).await;
+    async fn commit_among_1000_hosts_sends_a_tenth_of_the_whole_entries() {
+        super::commit_sends_a_tenth_of_the_whole_entries(1_000).await;
     }
 }

@@ -1,15 +1,11 @@
 //! Learns the types at both ends of the links that start on this host, and reports the links whose ends do not fit.
 
-use weft_compose::release::Feature;
-use weft_compose::{ActorRecord, HostName, LinkTarget};
-use weft_runtime::artifact::Components;
-use weft_runtime::link::check::InterfaceFit;
+use weft_compose::LinkTarget;
 
 use super::LoadedActors;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::link_fit::{Caller, Descriptions, Target};
-use crate::mesh::Participation;
 
 const REMEDY: &str = "deploy a version of one side that fits the other side";
 
@@ -69,46 +65,4 @@ impl LoadedActors {
 
         self.descriptions = descriptions;
     }
-}
-
-/// Reports the links between different types that have an end on an older host, which neither converts nor reports them.
-pub(crate) fn on_older_hosts(
-    mesh: &dyn Participation,
-    components: &Components,
-    desired: &Desired,
-) -> Vec<Condition> {
-    let members = mesh.members();
-    let older = members.iter().filter(|member| {
-        !member.details.http.is_empty() && !Feature::Conversions.is_known_at(member.details.level)
-    });
-    let older: Vec<HostName> = older.filter_map(|member| member.host.name.parse().ok()).collect();
-    if older.is_empty() {
-        return Vec::new();
-    }
-
-    let callers = desired
-        .actors
-        .values()
-        .flat_map(|actor| Caller::of_actor(actor, desired.links_of(&actor.name)));
-    let found = callers.filter(Caller::has_types).filter_map(|caller| {
-        let target = Target::deployed(desired, &caller.link.target).filter(|target| target.admits(caller))?;
-        let ends: Vec<&ActorRecord> = target.actor().into_iter().chain([caller.actor]).collect();
-        let host = older.iter().find(|host| ends.iter().any(|end| desired.is_placed(&end.name, host)))?;
-
-        let descriptions = Descriptions::known(components, ends);
-        let name = &caller.actor.name;
-        let callee = caller.link.target.name()?;
-        let reason = match caller.trouble(&descriptions.misfits(caller, Some(target))?) {
-            Some(_) if desired.is_placed(name, mesh.name()) => return None,
-            Some(trouble) => format!("{trouble}: {REMEDY}"),
-            None if descriptions.fits(caller, target)?.iter().any(InterfaceFit::needs_conversions) => format!(
-                "calls of {callee} fail on {host}, whose version does not convert between versions of an interface: update that host"
-            ),
-            None => return None,
-        };
-
-        Some(Condition::in_app(ConditionKind::Links, name.app_name(), name, reason))
-    });
-
-    found.collect()
 }

@@ -279,14 +279,9 @@ fn pending_with(
     actors: &TrackedActors,
     mesh: &dyn Participation,
 ) -> Vec<(ActorName, HostName)> {
-    // An older host asks the new hosts directly, and would give up its actor before the reports reach the callers.
-    let reads_reports = !mesh.view().reports_as_released();
     let members = mesh.members();
     let mut reports = BTreeMap::new();
-    for member in members
-        .iter()
-        .filter(|member| reads_reports && member.standing == Standing::Alive)
-    {
+    for member in members.iter().filter(|member| member.standing == Standing::Alive) {
         // A host that has restarted is listed twice, and it is not known which report is current.
         reports
             .entry(member.host.name.as_str())

@@ -115,7 +115,6 @@ impl SnapshotBuilder<'_> {
 
         state.link_states = link_states.into_values().collect();
         (state.faults, state.queues) = (faults, queues);
-        state.older_hosts = self.stores.lattice_context().older_hosts;
         state.actor_http = Some(Arc::new(ActorRequests {
             tasks: self.parts.invoker.tasks.clone(),
             limits: self.parts.invoker.limits.clone(),

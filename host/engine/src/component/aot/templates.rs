@@ -58,10 +58,6 @@ impl Templates {
         }
     }
 
-    pub(super) fn release(&self) {
-        self.recent.lock().clear();
-    }
-
     pub(super) fn len(&self) -> usize {
         let loaded = self.loaded.lock();
         loaded

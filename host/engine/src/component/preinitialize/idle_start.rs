@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use wasm_encoder::{ComponentSectionId, SectionId};
 use wasmparser::{ExternalKind, FunctionBody, Operator, Parser, Payload, TypeRef};
 
+use crate::component::indices;
 use crate::component::rewrite::sections;
 
 const INITIALIZE: &str = "_initialize";
@@ -80,7 +81,9 @@ impl<'a> Outline<'a> {
                     let found = exports.find(|own| own.name == INITIALIZE && own.kind == ExternalKind::Func);
                     outline.initialize = found.map(|export| export.index);
                 }
-                Payload::StartSection { func, range } => outline.start = Some((func, module.get(range)?)),
+                Payload::StartSection { func, range } => {
+                    outline.start = Some((func, module.get(indices(range))?))
+                }
                 Payload::CodeSectionEntry(body) if outline.initialize.is_some() => outline.bodies.push(body),
                 _ => {}
             }

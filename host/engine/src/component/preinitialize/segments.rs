@@ -6,6 +6,7 @@
 use wasm_encoder::{ComponentSectionId, DataSection, RawSection, SectionId};
 use wasmparser::{BinaryReader, BinaryReaderError, DataKind, DataSectionReader, Operator, Parser, Payload};
 
+use crate::component::indices;
 use crate::component::rewrite::sections;
 
 /// Returns the component without the empty segments of its outermost modules.
@@ -52,7 +53,7 @@ fn of_module(module: &[u8]) -> Result<Vec<u8>, BinaryReaderError> {
             for segment in DataSectionReader::new(BinaryReader::new(data, 0))? {
                 let segment = segment?;
                 if !matches!(segment.kind, DataKind::Passive) {
-                    kept.raw(&data[segment.range]);
+                    kept.raw(&data[indices(segment.range)]);
                 }
             }
             output.section(&kept);

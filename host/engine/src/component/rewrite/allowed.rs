@@ -87,7 +87,7 @@ pub(super) fn check_built_in(function: &CanonicalFunction) -> Result<(), NotRest
         // These change only the memory and the handle tables.
         F::Lift { .. } | F::Lower { .. } | F::ResourceNew { .. } | F::ResourceDrop { .. } | F::ResourceRep { .. }
         // These change only the current task, which has ended before a restore.
-        | F::TaskReturn { .. } | F::TaskCancel | F::ContextGet { .. } | F::ContextSet { .. } | F::ThreadYield { .. }
+        | F::TaskReturn { .. } | F::TaskCancel | F::ContextGet { .. } | F::ContextSet { .. } | F::ThreadYield
         // This traps unless `backpressure.inc` was called.
         | F::BackpressureDec
         // These work on entries of the event loop. An instance that still has an entry is not restored.
@@ -113,7 +113,9 @@ mod tests {
     fn items_of_proposals_that_are_not_listed_prevent_restoring() {
         assert!(check_instruction(&Operator::I32Add).is_ok());
         for operator in [
-            Operator::AtomicFence,
+            Operator::AtomicFence {
+                ordering: wasmparser::Ordering::SeqCst,
+            },
             Operator::RefI31,
             Operator::MemoryDiscard { mem: 0 },
         ] {

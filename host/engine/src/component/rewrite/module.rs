@@ -27,6 +27,7 @@ use wasmparser::{BinaryReader, FunctionBody, MemoryType, Operator, Parser, Paylo
 
 use super::allowed::check_instruction;
 use super::{NotRestorable, sections};
+use crate::component::indices;
 use crate::component::{memory_module, split};
 
 /// The name of the added function that sets all globals to their initial values. The lower half of its argument is the number of
@@ -381,10 +382,10 @@ impl Body {
                     continue;
                 }
             };
-            size_uses.push((start..operators.original_position(), used));
+            size_uses.push((indices(start..operators.original_position()), used));
         }
         Ok(Self {
-            range: body.range(),
+            range: indices(body.range()),
             size_uses,
         })
     }

@@ -117,7 +117,7 @@ fn shifted_aliases(section: &[u8]) -> Result<Vec<u8>, NotRestorable> {
     reader.read_var_u32()?.encode(&mut output);
 
     while !reader.eof() {
-        let start = reader.original_position();
+        let start = reader.original_position() as usize;
         if let ComponentAlias::CoreInstanceExport {
             instance_index, name, ..
         } = reader.read()?
@@ -126,7 +126,7 @@ fn shifted_aliases(section: &[u8]) -> Result<Vec<u8>, NotRestorable> {
             (instance_index + 1).encode(&mut output);
             name.encode(&mut output);
         } else {
-            output.extend_from_slice(&section[start..reader.original_position()]);
+            output.extend_from_slice(&section[start..reader.original_position() as usize]);
         }
     }
     Ok(output)

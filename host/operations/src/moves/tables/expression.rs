@@ -190,7 +190,7 @@ pub(super) fn default(expression: &str, column: &Column, to: Dialect) -> Option<
         }
         (Literal::Text(value) | Literal::Number(value), Kind::Integer) => integer(&value),
         (Literal::Text(value) | Literal::Number(value), Kind::Real | Kind::Numeric) => {
-            is_plain(value.strip_prefix('-').unwrap_or(&value)).then_some(value)
+            is_plain(value.trim_prefix('-')).then_some(value)
         }
         (Literal::Text(value), Kind::Text) => Some(string(&value)),
         // SQLite would store `1000.0` for `1e3`.

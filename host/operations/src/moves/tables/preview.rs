@@ -14,11 +14,11 @@ use super::transfer;
 
 impl Databases<'_> {
     /// Returns sentences about the names and types that change, the parts that stay behind, and the tables that prolong the
-    /// pause. Nothing is changed. `may_log` tells whether all hosts support logs.
+    /// pause. Nothing is changed.
     ///
     /// # Errors
     /// [`TablesError::Refused`] names the types that have no translation.
-    pub(crate) async fn preview(self, may_log: bool) -> Result<Vec<String>, TablesError> {
+    pub(crate) async fn preview(self) -> Result<Vec<String>, TablesError> {
         let (old, new) = self.schemas().await?;
         let creation = match self.plan(&old, &new).await {
             // The former file of the provider may have the tables, but only the move can open that file.
@@ -52,7 +52,7 @@ impl Databases<'_> {
             ),
             (
                 "the pause of writes must read these large tables in full, and fails after 8 s",
-                self.read_in_full(&old, &creation, may_log).await?,
+                self.read_in_full(&old, &creation).await?,
             ),
         ];
         // Otherwise the refusal names them.
@@ -74,12 +74,7 @@ impl Databases<'_> {
     }
 
     /// The large tables that the pause scans or counts, each with the reason.
-    async fn read_in_full(
-        self,
-        old: &Schema,
-        creation: &Creation,
-        may_log: bool,
-    ) -> Result<Vec<String>, TablesError> {
+    async fn read_in_full(self, old: &Schema, creation: &Creation) -> Result<Vec<String>, TablesError> {
         let mut transfers =
             transfer::plan(&old.tables, &creation.tables, self.dialects()).unwrap_or_default();
         let source = &Database::source(self.from);
@@ -91,8 +86,6 @@ impl Databases<'_> {
                 "it needs a primary key that is not deferrable"
             } else if !transfer.is_loggable {
                 "a log needs Postgres 14, a database that accepts writes, a key that is not computed, and a user who owns the table and may create tables"
-            } else if !may_log {
-                "a log needs Weft 0.5 on all hosts"
             } else if transfer.needs_count(self.dialects()) {
                 "its rows are only counted, because the new table could merge two keys"
             } else {

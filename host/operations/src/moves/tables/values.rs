@@ -258,7 +258,7 @@ fn time_of_day(text: &str) -> Option<Time> {
 /// Splits a date and time into the part before its offset, and the offset in seconds.
 fn offset(text: &str) -> Option<(&str, i64)> {
     let Some(at) = text.get(10..)?.find(['+', '-', 'Z', 'z']) else {
-        return Some((text.strip_suffix(" UTC").unwrap_or(text), 0));
+        return Some((text.trim_suffix(" UTC"), 0));
     };
     let (local, zone) = text.split_at(10 + at);
     let digits = zone[1..].replace(':', "");

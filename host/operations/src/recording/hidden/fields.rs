@@ -142,7 +142,7 @@ fn in_json(mut rest: &[u8], nesting: usize, values: &mut Values) {
                 within = within.or_else(|| names_credential(token).then_some(depth))
             }
             b'"' if within.is_some() => {
-                values.push(token[1..].strip_suffix(b"\"").unwrap_or(&token[1..]).into());
+                values.push(token[1..].trim_suffix(b"\"").into());
                 let decoded = serde_json::from_slice::<String>(token).unwrap_or_default();
                 values.extend(["plain", "json"].map(|encoding| super::encoded(decoded.as_bytes(), encoding)));
             }

@@ -2,8 +2,8 @@
 //!
 //! A store continues a listing after a key, but this draft has only a number for that. The number is therefore a hash of the
 //! key, and the host remembers the keys of recent numbers. A host that does not know a number searches the bucket for its
-//! key. Numbers below [`PAGES_MAX`] count pages from the start. Hosts up to 0.3 know only such numbers, so every host
-//! returns them while an older host is in the lattice.
+//! key. Numbers below [`PAGES_MAX`] count pages from the start. Stored recordings contain such numbers, so
+//! their replays return them.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -11,7 +11,6 @@ use std::sync::LazyLock;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use weft_capabilities::key_value::{Bucket, KeyValueError, Page};
-use weft_providers::OlderHosts;
 
 use super::{BucketRef, DRAFT2, NumberedPage, PAGE_LEN};
 use crate::tape::stores::{counts_pages, cursor_of_key, key_of_cursor};
@@ -61,11 +60,7 @@ fn hashed(bucket: &Bucket, key: &str) -> u64 {
 }
 
 /// Reads the page at `cursor`, which is 0 for the first page.
-pub(super) async fn page(
-    at: &BucketRef,
-    cursor: u64,
-    older_hosts: &OlderHosts,
-) -> Result<NumberedPage, KeyValueError> {
+pub(super) async fn page(at: &BucketRef, cursor: u64) -> Result<NumberedPage, KeyValueError> {
     let Page { keys, cursor: last } = if cursor < PAGES_MAX {
         counted_page(at, cursor).await?
     } else {
@@ -77,7 +72,7 @@ pub(super) async fn page(
     };
     let next = match last {
         None => None,
-        Some(_) if cursor < PAGES_MAX - 1 && counts_pages(older_hosts) => Some(cursor + 1),
+        Some(_) if cursor < PAGES_MAX - 1 && counts_pages() => Some(cursor + 1),
         Some(key) => {
             let remember = || {
                 let next = hashed(&at.bucket, &key);
@@ -135,7 +130,7 @@ mod tests {
     }
 
     async fn listed(at: &BucketRef, cursor: u64) -> Result<NumberedPage, KeyValueError> {
-        page(at, cursor, &OlderHosts::default()).await
+        page(at, cursor).await
     }
 
     async fn filled(name: &str) -> BucketRef {
@@ -175,17 +170,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pages_are_counted_while_an_older_host_may_continue_the_listing() {
-        let at = filled("older").await;
-        let older_hosts = OlderHosts::new(|| Some(true));
-        assert_eq!(page(&at, 0, &older_hosts).await.unwrap().cursor, Some(1));
-        let unknown = page(&at, 0, &OlderHosts::new(|| None)).await.unwrap();
-        assert_eq!(unknown.cursor, Some(hashed(&at.bucket, "k0999")));
-        assert_eq!(page(&at, 1, &older_hosts).await.unwrap().cursor, Some(2));
-        assert_eq!(
-            listed(&at, 1).await.unwrap().cursor,
-            Some(hashed(&at.bucket, "k1999"))
-        );
+    async fn counted_cursor_continues_with_a_hashed_one() {
+        let at = filled("counted").await;
+        let cursor = page(&at, 1).await.unwrap().cursor;
+        assert_eq!(cursor, Some(hashed(&at.bucket, "k1999")));
     }
 
     #[test]

@@ -148,14 +148,14 @@ impl StreamConsumer<InstanceState> for Collector {
         source: Source<'_, u8>,
         _: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {
-        let len = self.body.0.len() + source.remaining(&mut store);
+        let len = self.body.0.len() + source.remaining(&mut store)?;
         if len > BODY_LEN_MAX {
             self.whole = None;
             return Poll::Ready(Ok(StreamResult::Dropped));
         }
         self.body.1 = Some(hold(store.data_mut(), len)?);
         let mut source = source.as_direct(store);
-        let piece = source.remaining();
+        let piece = source.remaining()?;
         self.body.0.extend_from_slice(piece);
         let read = piece.len();
         source.mark_read(read);

@@ -137,7 +137,7 @@ fn sign(is_negative: bool) -> i8 {
 
 /// The elements of an array of one dimension; `None` if it has more, or contains NULL.
 fn elements(text: &str) -> Option<Vec<String>> {
-    let inner = text.strip_prefix('{')?.strip_suffix('}')?;
+    let inner = text.strip_circumfix('{', '}')?;
     let mut all = Vec::new();
     let mut chars = inner.chars().peekable();
     while chars.peek().is_some() {

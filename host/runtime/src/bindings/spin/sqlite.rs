@@ -210,7 +210,7 @@ impl Session {
 
             if let [SqlValue::Integer(changes), SqlValue::Integer(row)] = counters.rows.concat()[..] {
                 self.changes = changes;
-                // On a host of version 0.3 or earlier, each transaction begins with 0.
+                // A row of 0 means that this transaction has inserted nothing.
                 if row != 0 {
                     self.last_row.set(row);
                 }

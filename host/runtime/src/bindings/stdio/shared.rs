@@ -1,9 +1,9 @@
 //! Attributes the output of an instance that serves several requests at once to the request that writes it.
 
 use std::pin::Pin;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 
-use wasmtime::AsContextMut as _;
 use wasmtime::component::{Access, FutureReader, Linker, Source, StreamConsumer, StreamReader, StreamResult};
 use wasmtime_wasi::cli::{WasiCli, WasiCliView};
 use wasmtime_wasi::p2::bindings::io::streams::{Host as _, HostOutputStream as _};
@@ -12,6 +12,7 @@ use wasmtime_wasi::p3::bindings::cli::{stderr, stdout};
 
 use super::GuestStream;
 use crate::bindings::function::Context;
+use crate::invocation::Invocation;
 use crate::store::{InstanceState, logging_call};
 
 pub(in crate::bindings) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
@@ -98,7 +99,15 @@ fn pipe(
     stream: GuestStream,
 ) -> wasmtime::Result<(FutureReader<Result<(), ErrorCode>>,)> {
     let (_open, closed) = tokio::sync::oneshot::channel();
-    data.pipe(&mut context, Consumer { stream, _open })?;
+    let opener = Arc::downgrade(&logging_call(&mut context));
+    data.pipe(
+        &mut context,
+        Consumer {
+            stream,
+            opener,
+            _open,
+        },
+    )?;
     let ended = async {
         let _ = closed.await;
         wasmtime::Result::<_>::Ok(Ok(()))
@@ -108,6 +117,8 @@ fn pipe(
 
 struct Consumer {
     stream: GuestStream,
+    /// The request that has opened the stream. It owns what the event loop takes while no task of a request runs.
+    opener: Weak<Invocation>,
     _open: tokio::sync::oneshot::Sender<()>,
 }
 
@@ -121,9 +132,17 @@ impl StreamConsumer<InstanceState> for Consumer {
         source: Source<'_, u8>,
         _: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {
-        attribute(&mut store.as_context_mut());
+        let state = store.data_mut();
+        let writer = state
+            .requests
+            .current_or_ended()
+            .cloned()
+            .or_else(|| self.opener.upgrade());
+        let owner = writer.unwrap_or_else(|| state.call().clone());
+        state.stdio().begin(owner);
+
         let mut source = source.as_direct(store);
-        let bytes = source.remaining();
+        let bytes = source.remaining()?;
         self.stream.take(bytes);
         let len = bytes.len();
         source.mark_read(len);

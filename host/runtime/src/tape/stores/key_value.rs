@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use weft_capabilities::{Bucket, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated};
-use weft_providers::OlderHosts;
 use weft_values::recording::json::{Fields, Put};
 
 use super::{Taped, through};
@@ -31,14 +30,13 @@ pub(crate) fn key_of_cursor<'a>(
     through(exchange, Box::pin(async { recall() }))
 }
 
-/// Whether new cursors count pages. A replay does what its recording did. In doubt they do not, because an older host rejects
-/// another cursor with an error, whereas counting can skip keys.
-pub(crate) fn counts_pages(older_hosts: &OlderHosts) -> bool {
+/// Whether new cursors count pages. They do only in the replay of a recording that has counted them.
+pub(crate) fn counts_pages() -> bool {
     let recorded = current().and_then(|tape| {
         let calls = &tape.player()?.recorded.calls;
         Some(calls.iter().all(|call| call.name != NEW_CURSOR))
     });
-    recorded.unwrap_or_else(|| older_hosts.are_known())
+    recorded.unwrap_or_default()
 }
 
 impl KeyValue for Taped<Arc<dyn KeyValue>> {

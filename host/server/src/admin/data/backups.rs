@@ -21,7 +21,6 @@ use weft_capabilities::error_chain;
 use weft_compose::HostName;
 use weft_compose::capability::has_backups;
 use weft_compose::record::ProviderRecord;
-use weft_compose::release::Feature;
 use weft_control_plane::mesh::reach_soon;
 use weft_operations::backup::{PART_LEN, no_files};
 
@@ -81,11 +80,6 @@ async fn forward(
         return Err(unavailable(
             "the provider's data is moving to another host: try again".to_owned(),
         ));
-    }
-    if mesh.view().is_older(host, Feature::Backups) {
-        return Err(refused(format!(
-            "{host} runs a version that does not support backups: update it first"
-        )));
     }
     let reach = reach_soon(&mesh.host(host))
         .await

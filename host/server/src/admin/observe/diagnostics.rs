@@ -45,7 +45,7 @@ pub(crate) async fn read(
             let unchecked = (
                 "host",
                 "not checked, because the host did not respond".to_owned(),
-                "check the host's process and its connection to NATS; a host of version 0.1 can't be checked",
+                "check the host's process and its connection to NATS",
             );
             found.entry(unchecked).or_default().push(host);
         }

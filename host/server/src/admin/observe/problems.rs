@@ -1,5 +1,7 @@
 //! `GET /v1/problems`: calls the handlers of other operations with the permissions of the sender, and returns what is wrong.
 
+mod evidence;
+
 use axum::Json;
 use axum::body::to_bytes;
 use axum::extract::{Query, State};
@@ -11,6 +13,7 @@ use serde::de::DeserializeOwned;
 use weft_api::problems::Problems;
 use weft_api::{self as api, ApiRequest, Empty, Op, Operation, ops};
 
+use self::evidence::{Unread, collect};
 use super::{conditions, diagnostics, stats, traces};
 use crate::admin::Admin;
 use crate::admin::apps::{rollouts, schedules, views};
@@ -21,7 +24,6 @@ use crate::admin::security::rights::Rights;
 use crate::admin::security::scope::Scope;
 use crate::admin::transport::problem::{Checked, Problem};
 use crate::admin::transport::{currency, lattice};
-use crate::problems::{Reads, Source, Unread, collect};
 
 /// The longest answer of another host, in bytes.
 const ANSWER_LEN_MAX: usize = 64 << 20;
@@ -84,6 +86,11 @@ impl Client {
         Ok(answer)
     }
 
+    async fn controllers(&self) -> Result<api::Controllers, Unread> {
+        self.answer(ops::LIST_CONTROLLERS.request(), controllers::list(self.state()))
+            .await
+    }
+
     fn state(&self) -> State<Admin> {
         State(self.admin.clone())
     }
@@ -99,19 +106,24 @@ impl From<Problem> for Unread {
     }
 }
 
-/// Implements [`Reads`] for each row: the types of an operation, and the call of its handler.
+/// The query of an operation whose response is an `R`.
+trait Answered<R>: Sized {
+    /// Returns what `op` responds to `client`.
+    fn answer(self, op: Op<Self, Empty, R>, client: &Client) -> BoxFuture<'_, Result<R, Unread>>;
+}
+
+/// Implements [`Answered`] for each row: the types of an operation, and the call of its handler.
 macro_rules! handlers {
     (|$client:ident, $query:ident| $($query_type:ty, $response:ty => $handler:expr;)+) => {$(
-        impl Reads<$query_type, $response> for Client {
-            fn read(
-                &self,
-                op: Op<$query_type, Empty, $response>,
-                query: $query_type,
+        impl Answered<$response> for $query_type {
+            fn answer(
+                self,
+                op: Op<Self, Empty, $response>,
+                $client: &Client,
             ) -> BoxFuture<'_, Result<$response, Unread>> {
-                let request = op.query(&query);
-                let $client = self;
-                let $query = Checked(Query(query));
-                self.answer(request, $handler).boxed()
+                let request = op.query(&self);
+                let $query = Checked(Query(self));
+                $client.answer(request, $handler).boxed()
             }
         }
     )+};
@@ -140,11 +152,4 @@ handlers! { |client, query|
         messages::list(client.state(), client.scope.clone(), client.sender.clone(), client.rights, query);
     api::TracesQuery, api::Traces =>
         traces::list(client.state(), client.scope.clone(), client.sender.clone(), query);
-}
-
-impl Source for Client {
-    fn controllers(&self) -> BoxFuture<'_, Result<api::Controllers, Unread>> {
-        self.answer(ops::LIST_CONTROLLERS.request(), controllers::list(self.state()))
-            .boxed()
-    }
 }

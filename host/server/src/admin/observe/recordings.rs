@@ -16,7 +16,6 @@ use weft_api::{
 };
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::manifest::parse;
-use weft_compose::release::Feature;
 use weft_compose::{AppName, HostName, Manifest};
 use weft_control_plane::mesh::PeerError;
 use weft_observability::trace::InvocationId;
@@ -101,16 +100,8 @@ async fn find(
             .sort_by_key(|summary| std::cmp::Reverse(summary.at_ms));
         found.recordings.truncate(limit);
 
-        let is_older = |host: &String| {
-            admin
-                .status
-                .mesh
-                .as_ref()
-                .zip(host.parse().ok())
-                .is_some_and(|(mesh, host)| mesh.view().is_older(&host, Feature::Recordings))
-        };
         let unanswered = BTreeSet::from_iter(unanswered.into_iter().chain(silent_hosts(admin)));
-        found.unanswered = unanswered.into_iter().filter(|host| !is_older(host)).collect();
+        found.unanswered = unanswered.into_iter().collect();
     }
 
     Ok(found)

@@ -103,9 +103,9 @@ pub(crate) async fn list(
         ..filter.query.clone()
     });
     let (others, unanswered) = other_hosts::gather(&admin, &scope, &sender, &request).await;
-    // A host of an older version ignores the filters that it does not know.
-    let others = others.into_iter().flat_map(|other| other.traces);
-    listed.traces.extend(others.filter(|span| filter.admits(span)));
+    listed
+        .traces
+        .extend(others.into_iter().flat_map(|other| other.traces));
     listed.unanswered = unanswered;
 
     // A forwarded request has a span on both hosts. Keep only the parent.
@@ -168,13 +168,6 @@ impl Filter {
         is_listed
             && (span.is_error() || !self.query.failed)
             && self.has_time(start_us(span, now), micros(span.duration))
-    }
-
-    /// Applies the filters that a host of an older version may have ignored.
-    fn admits(&self, span: &Span) -> bool {
-        span.actor.is_empty() == self.query.control
-            && self.has_time(span.start_us, span.duration_us)
-            && self.search.matches(span)
     }
 
     fn has_time(&self, start_us: i64, duration_us: i64) -> bool {

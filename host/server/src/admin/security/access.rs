@@ -64,7 +64,7 @@ impl Sender {
         let cut =
             |text: &str| String::from_iter(text.chars().filter(|c| !c.is_control()).take(NOTE_LEN_MAX + 16));
         // Avoid repeating the prefix if several hosts have forwarded the request.
-        let caller = caller.strip_prefix("lattice:").unwrap_or(caller);
+        let caller = caller.trim_prefix("lattice:");
         let tool_len = caller.find(" as ").filter(|_| caller.starts_with("tool:"));
         let (tool, rest) = caller.split_at(tool_len.map_or(0, |len| len + " as ".len()));
         let (declared, hosts) = rest.split_at(rest.find(" at ").unwrap_or(rest.len()));

@@ -35,9 +35,6 @@ use crate::admin::security::scope::Scope;
 
 /// How long a change is retried after the leader stops responding. This covers several elections.
 const REPEAT_MAX: Duration = Duration::from_secs(15);
-/// How long the leader may take for a change that compiles and copies nothing. A leader from a released version cannot say
-/// whether it is still working on a request, so only this timeout reveals a request or response that NATS has lost.
-const BRIEF_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between retries.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -117,11 +114,7 @@ pub(crate) async fn to_leader(
     loop {
         if let Some(reach) = reach(leader.take()).await {
             let request = request_of(&head, &body).map(|body| body.map_err(|never| match never {}));
-            let mut call = api_call(HOST_TARGET, &caller);
-            if operation.is_some_and(|operation| operation.is_brief) {
-                call.deadline = call.deadline.min(Instant::now() + BRIEF_TIMEOUT);
-            }
-            match send(&reach, call, false, request).await {
+            match send(&reach, api_call(HOST_TARGET, &caller), false, request).await {
                 Ok((response, _)) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
                     let (head, problem) = response.map(Body::new).into_parts();
                     let problem = body::read(problem, body::JSON_LEN_MAX).await.unwrap_or_default();

@@ -142,14 +142,8 @@ impl Manifests {
         })
     }
 
-    /// Writes the manifest of the app that the first app calls, and returns its path. A released version has no
-    /// replicated store, and keeps those keys on `home`.
-    pub(super) fn second_app(&self, home: &str, is_released: bool) -> anyhow::Result<String> {
-        let replicated = if is_released {
-            format!("redb, host: {home}")
-        } else {
-            "nats".to_owned()
-        };
+    /// Writes the manifest of the app that the first app calls, and returns its path.
+    pub(super) fn second_app(&self, home: &str) -> anyhow::Result<String> {
         let guests = self.guests.display();
         let text = format!(
             "\
@@ -158,7 +152,7 @@ name: other
 providers:
   unused-values: {{ capability: key-value, backend: memory, host: {home} }}
   unused-db: {{ capability: sql, backend: sqlite, host: {home} }}
-  replicated: {{ capability: key-value, backend: {replicated} }}
+  replicated: {{ capability: key-value, backend: nats }}
 routes: [{{ actor: keys, path: /replicated }}]
 actors:
   keys: {{ component: {guests}/kv.wasm, links: {{ 'wasi:keyvalue': {{ provider: replicated }} }} }}

@@ -116,9 +116,8 @@ impl Operator {
             uses_postgres: false,
             is_rollout: false,
         };
-        let version = sh::read(COMMAND_LIMIT, Command::new(&self.weft).arg("--version"))?;
         for manifest in [
-            self.manifests.second_app(OBSERVER, version.contains(" 0.3."))?,
+            self.manifests.second_app(OBSERVER)?,
             self.manifests.first_app(first, OBSERVER)?,
         ] {
             self.run(&["deploy", &manifest])?.map_err(anyhow::Error::msg)?;
@@ -214,7 +213,6 @@ impl Operator {
             .iter()
             .filter(|problem| problem["needs_person"] == true)
             .map(Value::to_string);
-        // The run also tests released binaries, whose problems have no kind.
         Ok(problems
             .filter(|problem| !problem.contains(ABANDONED) && !problem.contains("is slow"))
             .collect())

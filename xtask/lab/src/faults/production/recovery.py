@@ -10,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-from customers import FailedRequest, has_note
+from customers import FailedRequest
 from drill import ADDRESSES, BUCKET, Drill, perform, steps_of, surroundings
 from machines import Machine, wait_until
 
@@ -84,23 +84,16 @@ class Recovery(Drill):
                 self.excuse_started_calls(name, self.customers.failed_requests[known:])
 
         hosts = self.machines["laptop"].run("weft get hosts")
-        if "0.5.0" in hosts or "cordoned" in hosts:
+        if "0.6.0" in hosts or "cordoned" in hosts:
             raise RuntimeError(f"the upgrade is incomplete:\n{hosts}")
 
     def excuse_started_calls(self, name: str, failed: list[FailedRequest]) -> None:
-        """The manual states that a call between regions can lose its reply if it is under way when a server stops.
-
-        A host of 0.5.0 also loses replies in the following second. Such a write counts as started only if it is stored.
-        """
+        """The manual states that a call between regions can lose its reply if it is under way when a server stops."""
         stopped = int(self.machines[name].run("systemctl show weft --value -p InactiveEnterTimestampMonotonic")) / 1e6
-        released = [ADDRESSES[other] for other in self.servers[self.servers.index(name) + 1 :]]
 
         for request in failed:
             if request.began < stopped < request.ended:
                 print(f"    That request began {stopped - request.began:.2f} s before {name} had stopped.")
-                self.unexpected_failures -= 1
-            elif request.address in released and has_note(request.address, request.key):
-                print("    That write is stored, and a host of 0.5.0 has lost its reply.")
                 self.unexpected_failures -= 1
 
     def lose(self, names: list[str]) -> list[str]:

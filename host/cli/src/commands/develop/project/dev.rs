@@ -343,7 +343,7 @@ impl Watcher<'_> {
             .iter()
             .flat_map(|mounts| packing::local_files(&folder, mounts))
         {
-            let file: PathBuf = file.strip_prefix(".").unwrap_or(&file).components().collect();
+            let file: PathBuf = file.trim_prefix(".").components().collect();
             files.extend(self.scanner.digest(&file).map(|digest| (file, digest)));
         }
         Ok(std::mem::replace(&mut self.seen, files))

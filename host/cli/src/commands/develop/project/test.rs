@@ -211,11 +211,7 @@ fn plan(project: &Project, given: &[OsString]) -> Result<Plan, Failure> {
 
     let folder = project.path(".");
     let files = Scanner::new(project).scan(std::slice::from_ref(&folder))?;
-    let files = Vec::from_iter(
-        files
-            .keys()
-            .map(|file| file.strip_prefix(&folder).unwrap_or(file)),
-    );
+    let files = Vec::from_iter(files.keys().map(|file| file.trim_prefix(&folder)));
     runners::plan(&folder, &files).map_err(|error| Failure::new(Exit::Input, &error))
 }
 

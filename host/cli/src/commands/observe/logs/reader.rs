@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde_json::Value;
-use tracing::Level;
 use weft_api::{LogQuery, ops};
 
 use crate::client::admin::AdminClient;
@@ -22,19 +21,14 @@ const OVERLAP_LINES: usize = 1_000;
 pub(super) struct Reader<'a> {
     client: &'a AdminClient,
     query: LogQuery,
-    /// The filters are applied here too, because a host of an older version ignores them.
-    since: Option<Timestamp>,
-    level: Option<Level>,
     /// The time of the newest line that was read from each host.
     newest: BTreeMap<String, Timestamp>,
 }
 
-/// The fields of a line that order and select it.
+/// The fields of a line that order it.
 struct Line {
     host: String,
     at: Timestamp,
-    provider: String,
-    level: Option<Level>,
     /// Whether it reports missing lines, instead of being part of a host's log.
     is_notice: bool,
 }
@@ -45,43 +39,25 @@ impl Line {
         let text = |name: &str| fields[name].as_str().unwrap_or_default();
         Self {
             host: text("logged_by").to_owned(),
-            provider: text("provider").to_owned(),
             at: text("timestamp").parse().unwrap_or_else(|_| Timestamp::now()),
-            level: text("level").parse().ok(),
             is_notice: text("target") == "weft",
         }
     }
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(
-        client: &'a AdminClient,
-        query: LogQuery,
-        (since, level): (Option<Timestamp>, Option<Level>),
-    ) -> Self {
+    pub(super) fn new(client: &'a AdminClient, query: LogQuery) -> Self {
         Self {
             client,
             query,
-            since,
-            level,
             newest: BTreeMap::new(),
         }
     }
 
-    /// Notes that a line was read, and returns whether the filters select it.
-    fn note(&mut self, line: &Line) -> bool {
-        if line.is_notice {
-            return true;
-        }
+    /// Notes that a line of a host's log was read.
+    fn note(&mut self, line: &Line) {
         let newest = self.newest.entry(line.host.clone()).or_insert(line.at);
         *newest = line.at.max(*newest);
-        self.since.is_none_or(|since| line.at >= since)
-            && self.level.is_none_or(|level| line.level <= Some(level))
-            && self
-                .query
-                .provider
-                .as_ref()
-                .is_none_or(|name| format!("/{}", line.provider).ends_with(&format!("/{name}")))
     }
 
     /// The past lines of all hosts, oldest first.
@@ -99,7 +75,8 @@ impl<'a> Reader<'a> {
             let line = Line::of(json);
             if line.is_notice {
                 notices.push(json.to_owned());
-            } else if self.note(&line) {
+            } else {
+                self.note(&line);
                 lines.push((line.at, json.to_owned()));
             }
             Ok(())
@@ -131,13 +108,13 @@ impl<'a> Reader<'a> {
                     }
                     // The overlap with this host's earlier lines has ended.
                     known.remove(&line.host);
+                    self.note(&line);
                     if lost.take().is_some() {
                         print_stderr("reconnected");
                     }
                 }
 
-                let shown = if self.note(&line) { show(json) } else { Ok(()) };
-                shown.map_err(|error| {
+                show(json).map_err(|error| {
                     unshown = Some(error.kind());
                     Failure::new(Exit::Failed, &error)
                 })

@@ -1,11 +1,8 @@
 //! The steps of `weft drain` that concern jobs and scheduled runs.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use weft_api::{
-    Actors, Applied, AppliedQuery, Diagnostics, HostFacts, JobQuery, JobState, Jobs, UsableQueue, ops,
-};
+use weft_api::{Actors, Applied, AppliedQuery, Diagnostics, HostFacts, UsableQueue, ops};
 
 use super::{POLL_INTERVAL, START_MAX};
 use crate::client::admin::AdminClient;
@@ -14,20 +11,6 @@ use crate::output::print_stderr;
 
 /// How long another host may take to start the worker of a queue whose actor it already runs.
 const WORKER_START_MAX: Duration = Duration::from_secs(10);
-
-/// The actors of the jobs that have been running on any host since the first call, whose ids `earlier` keeps. Weft 0.3 does
-/// not say which host runs a job, and older versions have no jobs to list.
-fn actors_of_earlier_jobs(client: &AdminClient, earlier: &mut Option<BTreeSet<String>>) -> Vec<String> {
-    let listed = client.send::<_, Jobs>(&ops::LIST_JOBS.query(&JobQuery {
-        state: Some(JobState::Running),
-        limit: Some(1000),
-        ..Default::default()
-    }));
-    let Jobs { jobs, .. } = listed.unwrap_or_default();
-    let earlier = earlier.get_or_insert_with(|| jobs.iter().map(|job| job.id.clone()).collect());
-    let left = jobs.into_iter().filter(|job| earlier.contains(&job.id));
-    Vec::from_iter(BTreeSet::from_iter(left.map(|job| job.actor)))
-}
 
 /// Waits for the scheduled runs and the jobs that would end with the host. Returns a reason if they take too long.
 pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
@@ -44,17 +27,13 @@ pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<O
         std::thread::sleep(POLL_INTERVAL);
     }
 
-    let mut earlier_jobs = None;
     loop {
         let Diagnostics { hosts, .. } = client.get_with_retries(&ops::GET_DIAGNOSTICS.request())?;
         let facts = hosts
             .into_iter()
             .find(|facts| facts.host == own)
             .unwrap_or_default();
-        let jobs = match facts.running_jobs {
-            Some(actors) => actors,
-            None => actors_of_earlier_jobs(client, &mut earlier_jobs),
-        };
+        let jobs = facts.running_jobs.unwrap_or_default();
 
         let work = match (facts.scheduled_runs.as_slice(), jobs.as_slice()) {
             ([], []) => return Ok(None),
@@ -77,25 +56,17 @@ pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<O
 }
 
 /// Returns a reason for each queue that the host `own` can use, and whose jobs no other host can run.
-pub(super) fn stranded_queues(
-    client: &AdminClient,
-    own: &str,
-    uncordoned: &[&String],
-) -> Result<Vec<String>, Failure> {
+pub(super) fn stranded_queues(client: &AdminClient, own: &str) -> Result<Vec<String>, Failure> {
     let until = Instant::now() + WORKER_START_MAX;
     loop {
         let Diagnostics { hosts, .. } = client.get_with_retries(&ops::GET_DIAGNOSTICS.request())?;
-        let Actors { actors, .. } = client.get_with_retries(&ops::LIST_ACTORS.request())?;
 
         let runs = |facts: &HostFacts, queue: &UsableQueue| {
-            let Some(usable) = &facts.usable_queues else {
-                // Weft 0.3 does not say which queues it can use.
-                let callee = actors.iter().find(|actor| actor.name == queue.actor);
-                let placed_on = callee.and_then(|callee| callee.placed_on.as_ref());
-                return uncordoned.contains(&&facts.host)
-                    && placed_on.is_none_or(|hosts| hosts.contains(&facts.host));
-            };
-            let mut served = usable.iter().filter(|other| other.runs_jobs);
+            let mut served = facts
+                .usable_queues
+                .iter()
+                .flatten()
+                .filter(|other| other.runs_jobs);
             served.any(|other| other.actor == queue.actor && other.provider == queue.provider)
         };
 

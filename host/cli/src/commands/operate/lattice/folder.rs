@@ -59,7 +59,7 @@ pub(super) struct State {
     pub(super) revoked: BTreeMap<String, i64>,
 }
 
-/// The former members. They have their own file, because Weft 0.3 drops unknown fields when it rewrites the [`State`].
+/// The former members. They have their own file, which a folder of Weft 0.3 lacks.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Retired {
     /// The servers that were removed. Their certificates are still valid.
@@ -214,7 +214,7 @@ impl LatticeFolder {
         }
 
         for one in &mut written {
-            one.path = root.join(one.path.strip_prefix(&draft).unwrap_or(&one.path));
+            one.path = root.join(one.path.trim_prefix(&draft));
         }
         Ok(written)
     }

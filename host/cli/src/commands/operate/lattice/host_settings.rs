@@ -155,9 +155,7 @@ fn read(file: &Path) -> Result<Option<String>, Failure> {
     match std::fs::read(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Failure::io("read", file)(error)),
-        Ok(bytes) => {
-            Ok((sha256(&bytes) != PACKAGED_EXAMPLE).then(|| String::from_utf8_lossy(&bytes).into_owned()))
-        }
+        Ok(bytes) => Ok((sha256(&bytes) != PACKAGED_EXAMPLE).then(|| String::from_utf8_lossy_owned(bytes))),
     }
 }
 

@@ -11,7 +11,7 @@ use weft_authority::capacity::Capacity;
 use weft_authority::nats_conf::{Role, Server};
 use weft_providers::lattice_store::REPLICAS;
 
-/// The state of JetStream. It has its own file, because Weft 0.3 drops unknown fields.
+/// The state of JetStream. It has its own file, which a folder of Weft 0.3 lacks.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct JetStream {
     /// The seed of the account of the stores, once JetStream has been on.

@@ -146,7 +146,7 @@ impl<'a> RunningLattice<'a> {
         // Each request may reach another controller.
         for _ in 0..LIST_TRIES {
             let listed: Tokens = self.client.send(&ops::LIST_TOKENS.request())?;
-            if self.client.take_staleness().is_none() && listed.has_members {
+            if self.client.take_staleness().is_none() {
                 return Ok(listed.tokens);
             }
         }
@@ -333,9 +333,7 @@ impl<'a> RunningLattice<'a> {
         let at_fault = |problem: &str| Some(difference(&format!("hosts/{name}"), problem.to_owned()));
 
         let Some(loaded) = &host.certificate_digests else {
-            return at_fault(
-                "the host was not checked, because it or a controller runs Weft 0.3 or older: finish the upgrade",
-            );
+            return at_fault("the host was not checked, because it has not reported its certificates");
         };
 
         let member = state

@@ -1,13 +1,14 @@
 //! `weft lattice upgrade`, with which the Debian package replaces the running service.
 //!
 //! A joined machine is drained first, and the command ends when it serves again. If the others cannot spare the machine, the old process
-//! keeps running. The command talks to that process, so it uses only requests that Weft 0.5 knows. Every step can be repeated.
+//! keeps running. The command talks to that process, so it uses only requests that the last release knows. Every step can be repeated.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use weft_api::{Changed, Hosts, NamedHost, ops};
+use weft_api::{Changed, Host, Hosts, NamedHost, ops};
 use weft_compose::HostName;
+use weft_compose::release::Release;
 use weft_machine::folder::{MemberFolder, Membership};
 use weft_machine::port::{Client, patiently};
 
@@ -25,6 +26,8 @@ const OWN_CORDON: &str = "upgrading";
 
 pub(super) fn run(output: Output) -> Result<(), Failure> {
     let data = Path::new(SERVICE_DATA);
+    check_versions(data)?;
+
     let folder = MemberFolder::of(data);
     let Some(member) = folder
         .membership()
@@ -58,6 +61,28 @@ pub(super) fn run(output: Output) -> Result<(), Failure> {
     upgrade.wait_until_ready()?;
     upgrade.uncordon()?;
     print(&format!("{} serves with the new version", upgrade.host))
+}
+
+/// Fails if the new version would refuse to start beside the other hosts. A service that does not answer has no lattice to check.
+fn check_versions(data: &Path) -> Result<(), Failure> {
+    let obstacle = || {
+        let admin = AdminClient::new(data).ok()?;
+        let own: Host = admin.send(&ops::GET_HOST.request()).ok()?;
+        let hosts: Hosts = admin.send(&ops::LIST_HOSTS.request()).ok()?;
+        hosts.obstacle_to_upgrade(&own.host)
+    };
+    let Some(unsupported) = obstacle() else {
+        return Ok(());
+    };
+
+    let text = format!(
+        "{}\nThis machine keeps running the old version, but the installed version would refuse to start. Install the package of Weft \
+         {} here now. To upgrade all hosts together instead, run `sudo systemctl stop weft` on every machine. Then run `sudo dpkg \
+         --configure weft` here, install the new package on the other machines, and run `sudo systemctl start weft` on all of them.",
+        unsupported.before_upgrade(),
+        Release::OLDEST
+    );
+    Err(Failure::text(Exit::Failed, text))
 }
 
 /// Whether the process of the service was started from the same file as this process.

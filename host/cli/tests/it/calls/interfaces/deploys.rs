@@ -1,7 +1,6 @@
 //! The changes that are refused, and the changes that only get a warning.
 
 use super::*;
-use crate::released::older_hosts::beside_host_of_level;
 use crate::support::weft;
 
 async fn one_host(keys: &str) -> Weft {
@@ -163,30 +162,6 @@ async fn each_side_must_fit_both_revisions_of_the_others_rollout() {
         &warnings(&host, &["rollout", "abort", "pay"]).await,
         "warning: after this change, default/book/far",
     );
-}
-
-#[tokio::test]
-async fn conversions_are_refused_beside_a_host_that_lacks_them() {
-    let lattice = Lattice::of_with(1, "", &["--label", "region=eu"]).await;
-    lattice.deploy(&pay(BASE, "")).await;
-    lattice.deploy(&book("1.0.0", BASE)).await;
-    let host = &lattice.hosts[0];
-    let field = with(NEW_FIELD);
-    beside_host_of_level(&lattice, weft_compose::release::Release::V0_3.level(), async {
-        for app in [
-            pay(&field, ""),
-            book("1.0.0", &field),
-            pay_versions(&[("1.1.0", &field), ("1.0.0", BASE)], ""),
-            pay(BASE, PROTECTED),
-        ] {
-            assert_has(
-                &host.cli_fails(3, &["deploy", &app.arg()]).await,
-                "old runs a version that does not support",
-            );
-        }
-        host.cli(&["plan", &pay(&with(["payee", "to"]), "").arg()]).await;
-    })
-    .await;
 }
 
 #[tokio::test]

@@ -198,10 +198,6 @@ impl LatticeView for ScriptedLattice {
         Vec::new()
     }
 
-    fn lowest_departed_level(&self) -> Option<u32> {
-        None
-    }
-
     fn leads(&self) -> bool {
         self.script().leads
     }
@@ -251,8 +247,6 @@ impl Participation for ScriptedLattice {
     fn wait_until_caught_up(&self) -> BoxFuture<'_, ()> {
         ready(()).boxed()
     }
-
-    fn follow_departures(&self, _: &Desired) {}
 
     fn serve_namespaces<'a>(&'a self, _: &'a Desired) -> BoxFuture<'a, ()> {
         ready(()).boxed()

@@ -1,7 +1,7 @@
 //! Sites as their generators write them: immutable files, `_headers`, `_redirects`, and the headers of a route.
 
 use super::ask;
-use crate::support::{AppFile, Weft, assert_has, released_command, weft};
+use crate::support::{AppFile, Weft, assert_has, weft};
 
 fn site(routes: &str) -> AppFile {
     let app = AppFile::new(&format!("apiVersion: weft/v1\nname: site\nroutes: [{routes}]"));
@@ -275,21 +275,4 @@ async fn headers_of_a_route_cover_its_errors_and_a_redirect_fills_in_its_paramet
             "{message}"
         );
     }
-}
-
-#[tokio::test]
-#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
-async fn released_leader_gets_no_rule_without_a_warning() {
-    let nats = weft_servers::Nats::start("");
-    let mut program = released_command(crate::support::RELEASE_0_3);
-    program.args(["host", "--nats", &nats.url(), "--name", "old", "--controller"]);
-    let old = Weft::spawn(program, tempfile::tempdir().unwrap().into());
-    let app = site("{ files: dist }");
-    app.beside("dist/_redirects", "# moved\n/a /b");
-    assert_has(&deploy(&old, &app).await, "dist/_redirects:2: some hosts ignore");
-    let app = site("{ path: '/u/:name', redirect: '/users/:name' }");
-    assert_has(
-        &old.cli_fails(1, &["deploy", &app.arg()]).await,
-        "upgrade all hosts first",
-    );
 }

@@ -1,13 +1,14 @@
 //! The backup of a joined lattice, and its recovery after the loss of most servers or of all.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use weft_servers::{S3, Signal, eventually, when};
 
 use super::machines::{Machine, until};
 use crate::support::apps::kv_app;
-use crate::support::{AppFile, assert_has};
+use crate::support::{AppFile, assert_has, try_get};
 
 impl Machine {
     async fn wait_for_condition(&self, text: &str) {
@@ -49,6 +50,41 @@ impl Machine {
 
 mod slow {
     use super::*;
+
+    #[tokio::test]
+    async fn released_backup_of_a_lattice_brings_back_its_apps_and_secrets() {
+        for release in crate::released::releases_with("lattice-backup") {
+            let new = Machine::new("new");
+            let [backup, key] = ["backup.tar", "recovery.key"].map(|file| {
+                let copy = new.folder.path().join(file);
+                fs::copy(release.join("lattice-backup").join(file), &copy).unwrap();
+                fs::set_permissions(copy, fs::Permissions::from_mode(0o600)).unwrap();
+                file
+            });
+
+            new.launch(&[
+                "start",
+                "--address",
+                &new.address,
+                "--restore",
+                backup,
+                "--recovery-key",
+                key,
+                "--yes",
+            ]);
+            new.joined().await;
+
+            assert_eq!(new.names("apps").await, ["default/backups", "default/kept"]);
+            for (path, text) in [("/reader/password", "string: hunter2"), ("/mix", "same\n")] {
+                eventually(path, async || {
+                    try_get(new.http(), path)
+                        .await
+                        .is_some_and(|reply| reply.text() == text)
+                })
+                .await;
+            }
+        }
+    }
 
     #[tokio::test]
     async fn a_survivor_continues_after_the_loss_of_the_first_region_and_the_others_follow_it() {

@@ -32,10 +32,7 @@ async fn share(host: &Weft, part: &str, whole: &str) -> Option<f64> {
 async fn released_host_makes_the_builds_mixed() {
     let mut lattice = Secured::start(&["eu"], "eu=eu-1");
     lattice.change("add", &["host", "eu-2"]);
-    let old = Weft::spawn(
-        lattice.as_host(released_command(crate::support::RELEASE_0_4), "hosts/eu-2"),
-        fresh(),
-    );
+    let old = Weft::spawn(lattice.as_host(released_command(), "hosts/eu-2"), fresh());
     let builds = async |lattice: &Secured| lattice.hosts[0].metric("weft_lattice_builds").await;
     eventually("the builds are mixed", async || {
         builds(&lattice).await > Some(1.0)

@@ -12,9 +12,7 @@ use crate::isolation::restore::sum;
 use crate::recordings::replay::{assert_all_same, recorded};
 use crate::support::guests::RELAY;
 use crate::support::lattice::Lattice;
-use crate::support::{
-    AppFile, RELEASE_0_4, Weft, assert_all_ok, assert_has, guest, released_command, under_requests,
-};
+use crate::support::{AppFile, Weft, assert_all_ok, assert_has, guest, under_requests};
 
 /// The index of the ending `hang`.
 const HANG: &str = "4";
@@ -198,19 +196,4 @@ async fn handled_failure_rolls_a_release_back() {
         under_requests(&hosts, "/", hosts[0].cli_fails(1, &["deploy", &broken.arg()])).await;
     assert_has(&told, "rolled back");
     assert_all_ok(&replies);
-}
-
-#[tokio::test]
-#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
-async fn released_host_keeps_awaited_calls_out_of_its_lattice() {
-    let lattice = Lattice::of(1).await;
-    let mut program = released_command(RELEASE_0_4);
-    program.args(["host", "--nats", &lattice.nats.url(), "--name", "old"]);
-    let _old = Weft::spawn(program, tempfile::tempdir().unwrap().into());
-    lattice.wait_for_members(2).await;
-
-    let app = AppFile::new(&manifest(&guest(RELAY)));
-    let refused = lattice.hosts[0].try_cli(&["deploy", &app.arg()]).await;
-    assert!(!refused.status.success());
-    assert_has(&String::from_utf8_lossy(&refused.stderr), "weft:awaited");
 }

@@ -7,7 +7,7 @@ use super::*;
 impl Both {
     pub(super) async fn preview(&self) -> String {
         let databases = databases(&*self.old, &*self.new, self.leave_behind);
-        databases.preview(true).await.unwrap().join("\n")
+        databases.preview().await.unwrap().join("\n")
     }
 
     /// Does the work that follows a move, and compares the schemas.

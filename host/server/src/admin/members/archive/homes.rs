@@ -147,8 +147,7 @@ pub(super) fn adapt(
             put(key::provider(&name), encode(&moved));
         } else if !files.contains_key(&home) {
             notes.push(format!(
-                "{home} did not report whether it has the data of {name}: the host is not running, or \
-                runs an older version"
+                "{home} did not report whether it has the data of {name}, because it does not answer"
             ));
         }
     }

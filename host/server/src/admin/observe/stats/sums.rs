@@ -35,7 +35,7 @@ pub(super) struct Sums {
 pub(super) struct Interval {
     pub(super) counts: Counts,
     pub(super) failed_requests: u64,
-    /// The HTTP requests. Unlike `failed_requests`, this lacks the requests of hosts up to Weft 0.4.
+    /// The HTTP requests.
     pub(super) requests: Counts,
 }
 

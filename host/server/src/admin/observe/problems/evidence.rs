@@ -1,22 +1,20 @@
-//! Gathers the evidence for [`weft_api::problems`] from a [`Source`].
-//!
-//! A host is its own source for `GET /v1/problems`. The command line reads the routes of the admin API instead if it has reached a
-//! host of Weft 0.3 or older, which lacks that route.
+//! Gathers the evidence for [`weft_api::problems`] with the permissions of a [`Client`].
 
 use std::time::Duration;
 
-use futures::future::{BoxFuture, OptionFuture, join, join_all};
+use futures::future::{OptionFuture, join, join_all};
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use weft_api::problems::{ActorHistory, Deployment, Evidence, Inquiry, Problems, SAMPLE_S, problems};
 use weft_api::{
-    Actors, AppQuery, Apps, ByName, ConditionKind, ConditionQuery, Conditions, Controllers, DeadMessageQuery,
-    DeadMessages, Diagnostics, DiagnosticsQuery, Empty, Hosts, Op, ProviderQuery, Providers, RolloutQuery,
-    Rollouts, Schedules, Span, Stats, StatsQuery, StatsRow, Traces, TracesQuery, ops,
+    AppQuery, ByName, ConditionKind, ConditionQuery, DeadMessageQuery, DiagnosticsQuery, Empty, Hosts, Op,
+    ProviderQuery, RolloutQuery, Span, Stats, StatsQuery, StatsRow, TracesQuery, ops,
 };
 use weft_os::clock::seconds_now;
+
+use super::{Answered, Client};
 
 /// How long a route may take. The routes are usually read in two rounds, which together stay below the timeouts of clients.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +33,7 @@ const USUAL_UNTIL_S: u64 = 30;
 
 /// Why a piece of evidence is missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Unread {
+pub(super) enum Unread {
     /// The client lacks the permission, so the evidence does not concern it.
     Denied,
     /// The read failed for this reason, so further problems may exist.
@@ -47,7 +45,7 @@ impl Unread {
     ///
     /// # Errors
     /// The response is a refusal or a failure, or is not an `R`.
-    pub fn decode<R: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<R, Self> {
+    pub(super) fn decode<R: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<R, Self> {
         match status {
             StatusCode::OK => serde_json::from_slice(body).map_err(|error| Self::Failed(error.to_string())),
             StatusCode::FORBIDDEN => Err(Self::Denied),
@@ -61,35 +59,10 @@ impl Unread {
     }
 }
 
-/// Answers the operation whose query is a `Q` and whose response is an `R`, with the permissions of the client.
-pub trait Reads<Q, R> {
-    /// Returns what `op` responds to `query`.
-    fn read(&self, op: Op<Q, Empty, R>, query: Q) -> BoxFuture<'_, Result<R, Unread>>;
-}
-
-/// Answers all operations from which problems are decided.
-pub trait Source:
-    Reads<ConditionQuery, Conditions>
-    + Reads<StatsQuery, Stats>
-    + Reads<AppQuery, Apps>
-    + Reads<ByName, Actors>
-    + Reads<ProviderQuery, Providers>
-    + Reads<ByName, Hosts>
-    + Reads<DiagnosticsQuery, Diagnostics>
-    + Reads<RolloutQuery, Rollouts>
-    + Reads<ByName, Schedules>
-    + Reads<DeadMessageQuery, DeadMessages>
-    + Reads<TracesQuery, Traces>
-    + Sync
-{
-    /// Returns the response of the one operation that has no query.
-    fn controllers(&self) -> BoxFuture<'_, Result<Controllers, Unread>>;
-}
-
 /// Finds the problems of a lattice. Evidence that the client may not read is left out.
-pub async fn collect(source: &impl Source) -> Problems {
+pub(super) async fn collect(client: &Client) -> Problems {
     let reader = Reader {
-        source,
+        client,
         unchecked: Mutex::default(),
     };
     let mut evidence = reader.overview().await;
@@ -113,13 +86,13 @@ pub async fn collect(source: &impl Source) -> Problems {
     }
 }
 
-struct Reader<'a, S> {
-    source: &'a S,
+struct Reader<'a> {
+    client: &'a Client,
     /// The descriptions of the reads that have failed.
     unchecked: Mutex<Vec<String>>,
 }
 
-impl<S: Source> Reader<'_, S> {
+impl Reader<'_> {
     /// Reads the evidence that is always needed.
     async fn overview(&self) -> Evidence {
         let conditions = ConditionQuery {
@@ -252,7 +225,7 @@ impl<S: Source> Reader<'_, S> {
     /// The response of an operation. A failure is noted, unless the client lacks the permission.
     async fn read<Q, R>(&self, op: Op<Q, Empty, R>, query: Q) -> Result<R, Unread>
     where
-        S: Reads<Q, R>,
+        Q: Answered<R>,
     {
         let route = op.path.trim_start_matches("/v1/");
         let late = |_| {
@@ -261,7 +234,7 @@ impl<S: Source> Reader<'_, S> {
                 READ_TIMEOUT.as_secs()
             )))
         };
-        let answer = timeout(READ_TIMEOUT, self.source.read(op, query))
+        let answer = timeout(READ_TIMEOUT, query.answer(op, self.client))
             .await
             .unwrap_or_else(late);
 
@@ -273,7 +246,7 @@ impl<S: Source> Reader<'_, S> {
 
     /// The names of the controllers. Without them, no problem is missing, so a failure is not noted.
     async fn controllers(&self) -> Option<Vec<String>> {
-        let answer = timeout(CONTROLLERS_TIMEOUT, self.source.controllers());
+        let answer = timeout(CONTROLLERS_TIMEOUT, self.client.controllers());
         let controllers = answer.await.ok()?.ok()?.controllers;
         Some(
             controllers
