@@ -12,14 +12,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/tools
         with:
           cache: default
       - run: .ci/run
       - name: Keep the time of each test
         if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: test-times-default
           path: target/nextest/default/junit.xml
@@ -35,14 +35,14 @@ jobs:
       options: --init --privileged
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/tools
         with:
           cache: ${{ matrix.suite }}
       - run: cargo xtask test --suite ${{ matrix.suite }}
       - name: Keep the time of each test
         if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: test-times-${{ matrix.suite }}
           path: target/nextest/${{ matrix.suite }}/junit.xml
@@ -51,7 +51,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           path: source
           fetch-depth: 0
@@ -69,7 +69,7 @@ jobs:
     env:
       WEFT_POSTGRES_SERVER: /tmp/postgres/bin/postgres
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/tools
         with:
           cache: default

@@ -1,4 +1,4 @@
-# Runs the long tests, and checks the dependencies for new advisories.
+# Runs the long tests, and checks the dependencies for new advisories and releases.
 name: nightly
 on:
   schedule:
@@ -11,7 +11,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # `soak` includes the part `releases`, which compiles the released commits for the tests that run their hosts.
+        # `soak` includes the part `releases`, which compiles the last release for the tests that run its hosts.
         command: [soak, faults]
     runs-on: ubuntu-24.04
     # The long tests use the tools of all suites, some of which come from Debian.
@@ -20,13 +20,13 @@ jobs:
       options: --init --privileged
     timeout-minutes: 360
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
       - uses: ./.github/actions/tools
         with:
           cache: ${{ matrix.command }}
-      - uses: sigstore/cosign-installer@v3
+      - uses: sigstore/cosign-installer@v4.1.4
       - run: cargo xtask ${{ matrix.command }}
   # Other runs generate the same inputs each time.
   new-seeds:
@@ -36,7 +36,7 @@ jobs:
       options: --init --privileged
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/tools
         with:
           cache: slow
@@ -45,9 +45,16 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: taiki-e/install-action@v2
         with:
-          tool: cargo-deny@0.19.0
+          tool: cargo-deny@0.22.3
       - run: rustup toolchain install
       - run: cargo deny check
+  outdated:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+      - run: rustup toolchain install
+      - run: cargo xtask check --outdated

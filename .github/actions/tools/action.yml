@@ -12,17 +12,17 @@ runs:
       shell: bash
       run: |
         apt-get update
-        apt-get install --yes bsdutils procps python3-pip python3-venv
+        apt-get install --yes bsdutils gettext-base procps python3-pip python3-venv
         # The checkout belongs to the runner's user, and the container runs as root.
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
-    - uses: actions/setup-node@v4
+    - uses: actions/setup-node@v7
       with:
         node-version: 26
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
     - uses: taiki-e/install-action@v2
       with:
         tool: cargo-nextest
-    - uses: actions/cache@v4
+    - uses: actions/cache@v6
       with:
         path: |
           ~/.cache/weft
