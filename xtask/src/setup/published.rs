@@ -1,4 +1,6 @@
 //! Installs development tools from conda-forge. Without micromamba, cargo compiles those that are crates.
+//!
+//! The versions are the latest that conda-forge has, and can be behind those on crates.io.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -21,17 +23,17 @@ pub struct Published {
 /// Builds the site of the manual.
 pub const MDBOOK: Published = Published {
     name: "mdbook",
-    version: "0.5.4",
+    version: "0.5.2",
 };
 /// Checks the licences and the sources of dependencies.
 pub const CARGO_DENY: Published = Published {
     name: "cargo-deny",
-    version: "0.22.3",
+    version: "0.19.0",
 };
 /// Runs tests.
 pub(super) const CARGO_NEXTEST: Published = Published {
     name: "cargo-nextest",
-    version: "0.9.155",
+    version: "0.9.132",
 };
 
 impl Published {

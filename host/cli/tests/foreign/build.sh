@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the components of host/cli/tests/foreign/results.md into FOLDER/components/SDK@VERSION/NAME.wasm. Needs rustup, Python 3.10
-# and Node 20. An SDK whose folder is there is skipped.
+# and Node.js 26. An SDK whose folder is there is skipped.
 set -euo pipefail
 sources=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$1/components"
