@@ -17,7 +17,7 @@ use crate::condition::{Condition, ConditionKind};
 
 impl Member {
     /// The error, if the member's details have arrived and name a version that is too old.
-    pub(super) fn unsupported(&self) -> Option<UnsupportedHost> {
+    pub fn unsupported(&self) -> Option<UnsupportedHost> {
         UnsupportedHost::of(&self.host.name, &self.details.version)
     }
 }

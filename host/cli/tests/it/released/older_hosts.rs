@@ -182,9 +182,10 @@ async fn host_that_is_too_old_and_arrives_later_is_reported_and_gets_no_records_
 
     let data = Arc::new(tempfile::tempdir().unwrap());
     let second = Weft::host(&lattice.nats.url(), "second", &region, data);
-    lattice.hosts[0]
-        .cli(&["deploy", &one("hello", HELLO).arg()])
+    let told = lattice.hosts[0]
+        .cli_fails(1, &["deploy", &one("hello", HELLO).arg()])
         .await;
+    assert_has(&told, "the change stays in effect, but old cannot receive it");
     assert_eq!(second.get("/").await.status, 200);
 
     tasks.shutdown().await;

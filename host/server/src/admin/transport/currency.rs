@@ -91,10 +91,12 @@ pub(crate) async fn applied(
         for member in running() {
             let name = &member.host.name;
             let details = &member.details;
-            if details.applied >= query.index && details.refuses.is_none() || applied.contains(name) {
+            // A host that is too old gets no records, so nobody may wait for it.
+            let is_unable = details.refuses.is_some() || member.unsupported().is_some();
+            if details.applied >= query.index && !is_unable || applied.contains(name) {
                 continue;
             }
-            let list = if details.refuses.is_some() {
+            let list = if is_unable {
                 &mut behind.unable
             } else {
                 &mut behind.pending
