@@ -2,10 +2,12 @@
 //!
 //! Owns the limits, in items and in bytes, and the count of items that were dropped because the queue was full.
 
+use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 /// The maximum number of bytes that wait in one queue, whatever the number of items.
@@ -15,11 +17,17 @@ pub(crate) const QUEUE_BYTES_MAX: usize = 16 << 20;
 pub trait Queued {
     /// The item's size in bytes, for the queue's limit.
     fn weight(&self) -> usize;
+
+    /// The key of an item that makes earlier items with this key unnecessary. Such items are merged when the queue is full.
+    fn merge_key(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// The subscriber's end of a queue.
 pub struct Receiver<T> {
     queue: mpsc::Receiver<T>,
+    overflow: Arc<Mutex<Overflow<T>>>,
     counts: Arc<Counts>,
     guard: Option<Box<dyn Send + Sync>>,
 }
@@ -27,7 +35,50 @@ pub struct Receiver<T> {
 /// The backend's end of a [`Receiver`].
 pub struct Sender<T> {
     queue: mpsc::Sender<T>,
+    overflow: Arc<Mutex<Overflow<T>>>,
     counts: Arc<Counts>,
+}
+
+impl<T> Clone for Sender<T> {
+    fn clone(&self) -> Self {
+        Self {
+            queue: self.queue.clone(),
+            overflow: self.overflow.clone(),
+            counts: self.counts.clone(),
+        }
+    }
+}
+
+/// The latest item of each key that has found the queue full. These items follow all that are in the queue.
+struct Overflow<T> {
+    keys: VecDeque<String>,
+    items: HashMap<String, T>,
+    bytes: usize,
+}
+
+impl<T: Queued> Overflow<T> {
+    /// Returns `false` if the item would exceed a further [`QUEUE_BYTES_MAX`].
+    fn insert(&mut self, piece: T) -> bool {
+        let Some(key) = piece.merge_key().map(str::to_owned) else {
+            return false;
+        };
+        let bytes = self.bytes + piece.weight() - self.items.get(&key).map_or(0, T::weight);
+        if bytes > QUEUE_BYTES_MAX {
+            return false;
+        }
+
+        self.bytes = bytes;
+        if self.items.insert(key.clone(), piece).is_none() {
+            self.keys.push_back(key);
+        }
+        true
+    }
+
+    fn pop(&mut self) -> Option<T> {
+        let piece = self.items.remove(&self.keys.pop_front()?)?;
+        self.bytes -= piece.weight();
+        Some(piece)
+    }
 }
 
 #[derive(Default)]
@@ -42,9 +93,9 @@ struct Counts {
 }
 
 impl Counts {
-    /// Counts `len` bytes if there is room for them. An empty queue accepts an item of any size.
+    /// Counts `len` bytes if there is room for them.
     fn try_add(&self, len: usize) -> bool {
-        let with = |bytes| (bytes == 0 || bytes + len <= QUEUE_BYTES_MAX).then_some(bytes + len);
+        let with = |bytes| fits(bytes, len).then_some(bytes + len);
         let added = self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, with);
         added.is_ok()
     }
@@ -53,6 +104,11 @@ impl Counts {
         self.bytes.fetch_sub(len, Ordering::Relaxed);
         self.taken.notify_waiters();
     }
+}
+
+/// Whether a queue with `bytes` has room for `len` more. An empty queue accepts an item of any size.
+fn fits(bytes: usize, len: usize) -> bool {
+    bytes == 0 || bytes + len <= QUEUE_BYTES_MAX
 }
 
 /// Why an item was not queued.
@@ -68,12 +124,26 @@ pub enum Refused<T> {
 pub fn queue<T>(len_max: usize) -> (Sender<T>, Receiver<T>) {
     let (sender, queue) = mpsc::channel(len_max.max(1));
     let counts = Arc::<Counts>::default();
+    let overflow = Arc::new(Mutex::new(Overflow {
+        keys: VecDeque::new(),
+        items: HashMap::new(),
+        bytes: 0,
+    }));
     let sender = Sender {
         queue: sender,
+        overflow: overflow.clone(),
         counts: counts.clone(),
     };
     let guard = None;
-    (sender, Receiver { queue, counts, guard })
+    (
+        sender,
+        Receiver {
+            queue,
+            overflow,
+            counts,
+            guard,
+        },
+    )
 }
 
 impl<T: Queued> Receiver<T> {
@@ -89,6 +159,16 @@ impl<T: Queued> Receiver<T> {
     pub async fn next(&mut self) -> Option<T> {
         if self.counts.at_once.load(Ordering::Relaxed) == 0 {
             self.handle_at_once(usize::MAX);
+        }
+
+        {
+            // The lock keeps a sender from filling the queue between the two looks.
+            let mut overflow = self.overflow.lock();
+            if self.queue.is_empty()
+                && let Some(piece) = overflow.pop()
+            {
+                return Some(piece);
+            }
         }
 
         let piece = self.queue.recv().await?;
@@ -140,15 +220,45 @@ impl<T: Queued> Sender<T> {
         sent
     }
 
-    /// Queues an item, or drops and counts it if the queue is full. Returns false if the receiver was dropped.
+    /// Queues an item. If the queue is full, the item is merged by its key, or else dropped and counted. Returns false if the
+    /// receiver was dropped.
     pub fn offer(&self, piece: T) -> bool {
-        match self.try_send(piece) {
-            Ok(()) => true,
-            Err(Refused::Full(_)) => {
-                self.count_dropped();
-                true
+        let mut overflow = self.overflow.lock();
+        // An item must not overtake an earlier one with its key.
+        let piece = if overflow.keys.is_empty() || self.queue.is_closed() {
+            match self.try_send(piece) {
+                Ok(()) => return true,
+                Err(Refused::Gone(_)) => return false,
+                Err(Refused::Full(piece)) => *piece,
             }
-            Err(Refused::Gone(_)) => false,
+        } else {
+            piece
+        };
+
+        if !overflow.insert(piece) {
+            self.count_dropped();
+        }
+        true
+    }
+
+    /// Whether [`Self::try_send`] would find the queue too full for an item of this weight.
+    pub fn is_full(&self, weight: usize) -> bool {
+        let bytes = self.counts.bytes.load(Ordering::Relaxed);
+        !self.queue.is_closed() && (self.queue.capacity() == 0 || !fits(bytes, weight))
+    }
+
+    /// Waits until the queue is not [full](Self::is_full).
+    pub async fn wait_for_room(&self, weight: usize) {
+        loop {
+            // Registered before the check, so that no notification is missed.
+            let taken = self.counts.taken.notified();
+            if !self.is_full(weight) {
+                return;
+            }
+            tokio::select! {
+                () = taken => {}
+                () = self.queue.closed() => return,
+            }
         }
     }
 

@@ -27,6 +27,8 @@ use crate::{RedisKeyValue, SendError, bytes_of, error};
 pub(crate) const WATCHES_MAX: usize = 64;
 /// The maximum number of values that one watch reads at once: each may have 8 MiB.
 const READ_AT_ONCE: usize = 4;
+/// The most keys that wait to be read in a burst. With keys of a usual length, they take about as much memory as a full queue.
+const MERGED_KEYS_MAX: usize = 100_000;
 /// How often a connection is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest wait for the answer to that check.
@@ -195,10 +197,12 @@ impl RunningWatch {
         let mut reading = Reading::new();
         // The client's own queue has no bound, so it is always drained.
         let mut changed = VecDeque::new();
+        // In a burst, each key waits only once, because its latest value is read.
+        let mut merged = std::collections::BTreeSet::<String>::new();
 
         loop {
             while reading.len() < READ_AT_ONCE
-                && let Some(key) = changed.pop_front()
+                && let Some(key) = changed.pop_front().or_else(|| merged.pop_first())
             {
                 reading.push_back(self.read(key).boxed());
             }
@@ -208,7 +212,8 @@ impl RunningWatch {
                 () = self.watcher.receiver_dropped() => return,
                 notified = stream.next() => match notified {
                     Some(notified) => match self.key(&notified) {
-                        Some(_) if changed.len() >= CHANGES_LEN_MAX => self.watcher.count_dropped(),
+                        Some(key) if merged.len() >= MERGED_KEYS_MAX && !merged.contains(&key) => self.watcher.count_dropped(),
+                        Some(key) if changed.len() >= CHANGES_LEN_MAX || !merged.is_empty() => drop(merged.insert(key)),
                         key => changed.extend(key),
                     },
                     None => return,

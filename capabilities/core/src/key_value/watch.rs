@@ -146,6 +146,10 @@ impl Queued for Change {
     fn weight(&self) -> usize {
         size_of::<Self>() + self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
+
+    fn merge_key(&self) -> Option<&str> {
+        Some(&self.key)
+    }
 }
 
 impl fmt::Debug for Change {

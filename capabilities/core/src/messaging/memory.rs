@@ -8,11 +8,13 @@ use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     Delivery, Guarantee, INBOX, Listen, Message, Messaging, MessagingError, Refused, Scope, Subscriber,
     Subscription, matches, subscription,
 };
+use crate::queue::Queued as _;
 
 /// The maximum number of subscriptions with wildcards of one backend: each message is compared with all of them.
 const WILDCARDS_MAX: usize = 10_000;
@@ -21,7 +23,11 @@ const SUBSCRIPTIONS_MAX: usize = 200_000;
 /// The maximum number of requests that wait for replies at once.
 pub const REQUESTS_MAX: usize = 65_536;
 
-/// In-memory messaging, at most once. A full queue drops and counts messages.
+/// How long a publish waits for room. A handler that publishes to its own full queue would otherwise wait for itself.
+const ROOM_WAIT: Duration = Duration::from_secs(5);
+
+/// In-memory messaging, at most once. A publish waits until each group has room. Only a subscriber without a group, such as a
+/// held connection, loses messages when its queue is full.
 #[derive(Default)]
 pub struct MemoryMessaging(Arc<Mutex<Broker>>);
 
@@ -61,21 +67,38 @@ impl MemoryMessaging {
         Ok(broker)
     }
 
-    fn publish_now(&self, scope: &Scope, message: Message) -> Result<(), MessagingError> {
+    /// Gives the message to all groups, or to none.
+    async fn publish_when_room(&self, scope: &Scope, message: Message) -> Result<(), MessagingError> {
         message.check()?;
         let full = scope.subject(&message.subject)?;
         if let Some(reply_to) = &message.reply_to {
             scope.subject(reply_to)?;
         }
-        let mut broker = self.open()?;
-        match broker.requests.remove(&full) {
-            // The requester may have given up.
-            Some(request) => drop(request.send(message)),
-            None => {
-                broker.deliver(&full, &message);
+
+        let delivery = Delivery::once(message);
+        let weight = delivery.weight();
+        let mut deadline = None;
+        loop {
+            let members = {
+                let mut broker = self.open()?;
+                if let Some(request) = broker.requests.remove(&full) {
+                    // The requester may have given up.
+                    drop(request.send(delivery.message));
+                    return Ok(());
+                }
+                let Some(members) = broker.full_group(&full, weight) else {
+                    broker.deliver(&full, &delivery.message);
+                    return Ok(());
+                };
+                members
+            };
+
+            let rooms = members.iter().map(|member| member.wait_for_room(weight).boxed());
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + ROOM_WAIT);
+            if timeout_at(deadline, future::select_all(rooms)).await.is_err() {
+                return Err(MessagingError::Overloaded);
             }
         }
-        Ok(())
     }
 
     /// Sends a request. Returns the receiver of its reply, and a guard that removes the request.
@@ -150,13 +173,26 @@ impl Broker {
         self.next
     }
 
+    /// The members of a group in which no queue has room for a message of this weight on the subject `full`.
+    fn full_group(&self, full: &str, weight: usize) -> Option<Vec<Subscriber>> {
+        let listeners = || listeners_of(&self.listeners, full);
+        let mut blocked =
+            listeners().filter(|listener| listener.group.is_some() && listener.subscriber.is_full(weight));
+
+        blocked.find_map(|blocked| {
+            let members = listeners().filter(|listener| listener.group == blocked.group);
+            let members = Vec::from_iter(members.map(|member| member.subscriber.clone()));
+            members
+                .iter()
+                .all(|member| member.is_full(weight))
+                .then_some(members)
+        })
+    }
+
     fn deliver(&mut self, full: &str, message: &Message) -> Delivered {
         let mut delivered = Delivered::default();
         let mut groups: BTreeMap<&str, Vec<&Subscriber>> = BTreeMap::new();
-        for listener in listed_under(&self.listeners, "")
-            .filter(|listener| matches(&listener.pattern, full))
-            .chain(listed_under(&self.listeners, full))
-        {
+        for listener in listeners_of(&self.listeners, full) {
             match &listener.group {
                 Some(group) => groups.entry(group).or_default().push(&listener.subscriber),
                 None => delivered.count(&[&listener.subscriber], message),
@@ -170,6 +206,15 @@ impl Broker {
         }
         delivered
     }
+}
+
+fn listeners_of<'l>(
+    listeners: &'l BTreeMap<(String, u64), Listener>,
+    full: &'l str,
+) -> impl Iterator<Item = &'l Listener> {
+    listed_under(listeners, "")
+        .filter(move |listener| matches(&listener.pattern, full))
+        .chain(listed_under(listeners, full))
 }
 
 fn listed_under<'l>(
@@ -211,7 +256,7 @@ impl Messaging for MemoryMessaging {
         scope: &'a Scope,
         message: Message,
     ) -> BoxFuture<'a, Result<(), MessagingError>> {
-        future::ready(self.publish_now(scope, message)).boxed()
+        self.publish_when_room(scope, message).boxed()
     }
 
     fn request<'a>(
@@ -288,5 +333,29 @@ mod tests {
             broker.publish(&scope, Message::new("a", "")).await.unwrap();
         }
         assert_eq!(wide.dropped(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn publish_waits_for_room_in_each_group_or_reaches_none() {
+        let broker = MemoryMessaging::new();
+        let scope = Scope::shared();
+        let listen = |group, len| broker.subscribe(&scope, Listen::to("a").in_group(group).with_queue(len));
+        let mut narrow = listen("narrow", 1).await.unwrap();
+        let mut wide = listen("wide", 9).await.unwrap();
+        let publish = |body| broker.publish(&scope, Message::new("a", body));
+
+        publish("first").await.unwrap();
+        assert!(matches!(
+            publish("refused").await,
+            Err(MessagingError::Overloaded)
+        ));
+        let (published, _) = tokio::join!(publish("second"), narrow.next());
+        published.unwrap();
+
+        assert_eq!(narrow.next().await.unwrap().message.body, "second");
+        for body in ["first", "second"] {
+            assert_eq!(wide.next().await.unwrap().message.body, body);
+        }
+        assert_eq!(narrow.dropped() + wide.dropped(), 0);
     }
 }

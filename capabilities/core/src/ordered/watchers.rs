@@ -117,7 +117,7 @@ impl Watchers {
         Effects(is_watched.then(Vec::new))
     }
 
-    /// Notifies the watches of durable changes. If a queue is full, the change is dropped and counted there.
+    /// Notifies the watches of durable changes. A full queue merges changes by their keys, so a write never waits.
     pub fn tell(&self, effects: Effects) {
         let Some(effects) = effects.0.filter(|effects| !effects.is_empty()) else {
             return;
@@ -183,24 +183,47 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn number_of_watches_is_limited_and_dropped_changes_are_counted() {
+    async fn number_of_watches_is_limited() {
         let watchers = Watchers::default();
         let bucket = Bucket::shared("b");
         let begin = || watchers.begin(&bucket, &Watch::new("", "g"));
         let all: Vec<_> = (1..WATCHES_MAX).map(|_| begin().unwrap()).collect();
         drop(all);
-        let watched = begin().unwrap();
-        let key = bucket.key("k").unwrap();
-        let mut effects = watchers.effects();
-        for _ in 0..=crate::key_value::watch::CHANGES_LEN_MAX {
-            effects.note(&key, None);
-        }
-        watchers.tell(effects);
-        assert_eq!(watched.dropped(), 1);
+        let _last = begin().unwrap();
         let others: Vec<_> = (1..WATCHES_MAX).map(|_| begin().unwrap()).collect();
         assert!(matches!(begin(), Err(KeyValueError::Unavailable(_))));
         drop(others);
         watchers.end();
         assert!(matches!(begin(), Err(KeyValueError::Closed)));
+    }
+
+    #[tokio::test]
+    async fn full_queue_keeps_the_last_change_of_each_key_in_order() {
+        const KEYS: usize = 3 * crate::key_value::watch::CHANGES_LEN_MAX;
+        let watchers = Watchers::default();
+        let bucket = Bucket::shared("b");
+        let mut watched = watchers.begin(&bucket, &Watch::new("", "g")).unwrap();
+
+        let mut seen = BTreeMap::new();
+        for round in 1..=5 {
+            let mut effects = watchers.effects();
+            for key in 0..KEYS {
+                effects.note(
+                    &bucket.key(&key.to_string()).unwrap(),
+                    Some(&Bytes::from(vec![round])),
+                );
+            }
+            watchers.tell(effects);
+            // This makes room in the queue, which a later change must not use to overtake an earlier one.
+            let change = watched.next().await.unwrap();
+            seen.insert(change.key, change.value);
+        }
+
+        watchers.end();
+        while let Some(change) = watched.next().await {
+            assert!(seen.insert(change.key, change.value.clone()).flatten() < change.value);
+        }
+        assert_eq!((seen.len(), watched.dropped()), (KEYS, 0));
+        assert!(seen.values().all(|value| value.as_deref() == Some(&[5][..])));
     }
 }

@@ -14,6 +14,9 @@ use weft_runtime::link::scope_of;
 
 use super::run::{Context, EventSource, Removed};
 
+/// A message that finds no room in the queue exists nowhere else, so only the limit on the bytes of that queue applies.
+const UNSTORED_QUEUE_LEN: usize = 1 << 20;
+
 /// A subscription, and the provider that delivers its messages.
 #[derive(Clone)]
 pub(super) struct SubscriptionSource {
@@ -49,10 +52,14 @@ impl EventSource for SubscriptionSource {
     async fn open(&self, _: &Arc<Context>) -> Result<Subscription, String> {
         let Self { record, provider } = self;
         let scope = scope_of(&record.actor, record.shared);
-        let listen = Listen {
+        let mut listen = Listen {
             is_ordered: record.ordered,
             ..Listen::to(&record.subject).in_group(&record.group)
         };
+        if provider.guarantee() == weft_capabilities::messaging::Guarantee::AtMostOnce {
+            listen.queue_len = UNSTORED_QUEUE_LEN;
+        }
+
         let subscribed = provider.subscribe(&scope, listen).await;
         subscribed.map_err(|error: MessagingError| weft_capabilities::error_chain(&error))
     }
