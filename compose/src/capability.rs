@@ -360,6 +360,14 @@ const POSTGRES: &[BackendOption] = &[
         "Isolation level of transactions: `serializable`, `repeatable-read` or `read-committed`. Default: `serializable`.",
         OptionValue::Text,
     ),
+    BackendOption {
+        since: Release::V0_7,
+        ..operational(
+            TIME_ZONE,
+            "Time zone of sessions: `database` for the database's own, or `utc`. Default: `database` for a new provider. A deployed provider keeps its zone.",
+            OptionValue::Text,
+        )
+    },
 ];
 
 const BUCKET: BackendOption = option(
@@ -446,6 +454,10 @@ const AZURE: &[BackendOption] = &[
     OBJECT,
 ];
 
+/// The option of Postgres that chooses the time zone of sessions. A record without it has UTC.
+pub const TIME_ZONE: &str = "timeZone";
+/// The value of [`TIME_ZONE`] with which sessions have the zone that the database gives to all of its clients.
+pub const ZONE_OF_DATABASE: &str = "database";
 /// Begins the keys under which a provider's configuration has the addresses of its `standbys`. The region follows. As options,
 /// the addresses get their secrets and are hidden and moved like `url`.
 pub const STANDBY_PREFIX: &str = "standbys.";
@@ -636,7 +648,7 @@ pub fn has_backups(capability: Capability, backend: &str, config: &BTreeMap<Stri
 }
 
 /// Whether the option with this name can change without selecting different data.
-pub(crate) fn is_operational(option: &str) -> bool {
+pub fn is_operational(option: &str) -> bool {
     let mut options = BACKENDS.iter().flat_map(|backend| backend.options);
     option.starts_with(STANDBY_PREFIX) || options.any(|own| own.name == option && own.is_operational)
 }

@@ -4,7 +4,7 @@
 //! only what it recognizes as harmless, and hides the rest of anything that may be a login.
 
 /// The replacement for a credential.
-const HIDDEN: &str = "***";
+pub const HIDDEN: &str = "***";
 /// Options of backends whose whole value is a secret, apart from those with `password` in their names.
 const SECRET_OPTIONS: [&str; 5] = ["accessKey", "nkey", "secretAccessKey", "sessionToken", "token"];
 /// The schemes whose user is only a name. Other servers may read a user without a password as a token.

@@ -10,6 +10,7 @@ mod desired;
 mod files;
 mod placement;
 pub mod revision;
+mod rollback;
 pub mod rollout;
 mod secret;
 mod stored;
@@ -23,9 +24,10 @@ use similar::TextDiff;
 
 pub use self::files::keep_canary_files;
 pub use self::placement::{place, unplace};
+pub use self::rollback::keep_links_to_stores;
 pub use self::secret::{delete_secret, put_secret, reseal_secret};
 pub use self::stored::retain;
-use crate::capability::{ACTOR, Capability, OUTSIDE};
+
 use crate::diff::{Diff, Sign};
 use crate::encoding::{RecordError, VERSION, decode, encode};
 use crate::fault::{Collector, FaultKind, Faults, Suggestion};
@@ -33,7 +35,7 @@ use crate::journal::AbandonedRecord;
 use crate::key::{self, Key};
 use crate::link::{LinkKey, LinkTarget, check_target};
 use crate::manifest::Manifest;
-use crate::migration::{BackendConfig, MigrationRecord};
+use crate::migration::MigrationRecord;
 use crate::mount::key_of_files;
 use crate::name::{ActorName, AppName, HostName};
 use crate::record::{
@@ -371,7 +373,7 @@ fn plan_revision(
     faults.finish(Some(()))?;
 
     let mut change = Change {
-        warnings: unmigrated_data_warnings(manifest, current),
+        warnings: other_home_warnings(manifest, current),
         ..Change::default()
     };
 
@@ -680,41 +682,14 @@ fn merge<T: Record>(
     }
 }
 
-/// Returns a warning for each provider that switches to another store without its data, or whose data is not on the
-/// host that the manifest specifies.
-fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<String> {
-    let left = manifest.providers.values().filter_map(|wanted| {
+/// Returns a warning for each provider whose data is not on the host that the manifest specifies.
+fn other_home_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<String> {
+    let warnings = manifest.providers.values().filter_map(|wanted| {
         let name = &wanted.name.value;
         let was = &current.providers.get(&key::provider(name))?.record;
-        let to = BackendConfig {
-            backend: wanted.backend.value.clone(),
-            config: wanted.config.clone(),
-            host: was.host.clone(),
-        };
-
-        let stores = was.capability == wanted.capability && was.capability.is_store();
-        let remedy = match was.backend.as_str() {
-            OUTSIDE => "copy the data with the provider's own tools",
-            ACTOR if was.capability == Capability::Sql => "copy the data with the database's own tools",
-            "memory" => "the data of the `memory` backend is lost when the backend changes",
-            _ => "the data stays in the store that the app leaves; if the app needs that data, make this change with \
-                `weft deploy --copy`, which requires that the app uses that store at the time",
-        };
-        if stores && !BackendConfig::of(was).has_same_data(&to) {
-            if was.backend == to.backend {
-                return Some(format!(
-                    "the settings of {name} change, and its data is not copied: if the settings still refer to the \
-                     same store, as after a password change, no action is needed; otherwise, {remedy}"
-                ));
-            }
-            return Some(format!(
-                "the backend of {name} changes from {} to {}, and its data is not copied: {remedy}",
-                was.backend, to.backend
-            ));
-        }
-
         let host = wanted.home.host.as_ref()?;
-        let home = was.host.as_ref()?;
+        let home = was.host.as_ref().filter(|_| was.backend == wanted.backend.value)?;
+
         (host != home).then(|| {
             format!(
                 "the data of {name} stays on {home}, although the manifest specifies the host {host}: to move the \
@@ -722,6 +697,5 @@ fn unmigrated_data_warnings(manifest: &Manifest, current: &CurrentApp) -> Vec<St
             )
         })
     });
-
-    left.collect()
+    warnings.collect()
 }

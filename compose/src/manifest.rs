@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 pub(crate) use keys::{ACTOR_LINK, HTTP_LINK, LIMITS, MANIFEST, PROVIDER_LINK};
 pub use layers::{Layer, empty_keys, trace_faults};
-pub use read::{parse, parse_layers};
+pub use read::{parse, parse_layers, parse_retained};
 
 use crate::call::ActorCall;
 use crate::capability::Capability;
@@ -198,7 +198,7 @@ impl Manifest {
             version: None,
             description: None,
             reserve: None,
-            protect_callers: false,
+            protect_callers: true,
             record: None,
             rollout: None,
             actors: BTreeMap::new(),
@@ -272,8 +272,8 @@ impl Manifest {
         resolved
     }
 
-    /// Removes the keys that only have a meaning in the project's folder, such as `build`, `wit` and `migrations`. Hosts do
-    /// not store them.
+    /// Removes the keys that only have a meaning in the project's folder, such as `build`, `wit` and `migrations`, and
+    /// `jwt: none`, which only the checks of a deploy read. Hosts do not store them.
     #[must_use]
     pub fn without_sources(mut self) -> Self {
         for actor in self.actors.values_mut() {
@@ -282,6 +282,11 @@ impl Manifest {
         for provider in self.providers.values_mut() {
             provider.migrations = None;
             provider.project = ProviderProject::default();
+        }
+        for declared in &mut self.triggers {
+            if let Trigger::Route(route) = &mut declared.trigger {
+                route.options.is_public = false;
+            }
         }
         self
     }
@@ -294,17 +299,22 @@ impl Manifest {
     }
 
     /// Prepares the manifest for display. The values of `config`, `env` and `args` of actors and commands, and secrets in
-    /// the options of backends, are replaced by `***`.
+    /// the options of backends, are replaced by `***`. A variable that only refers to a secret is shown.
     #[must_use]
     pub fn without_secrets(mut self) -> Self {
         for value in self.actors.values_mut().flat_map(|actor| {
             actor
                 .config
                 .values_mut()
-                .chain(actor.env.values_mut())
+                .chain(
+                    actor
+                        .env
+                        .values_mut()
+                        .filter(|value| !crate::secret::is_reference(value)),
+                )
                 .chain(&mut actor.args)
         }) {
-            "***".clone_into(value);
+            crate::credentials::HIDDEN.clone_into(value);
         }
         for provider in self.providers.values_mut() {
             for (option, value) in &mut provider.config {
@@ -315,7 +325,7 @@ impl Manifest {
         self
     }
 
-    /// The canonical text: in a fixed order and without default values. It parses to an equal manifest.
+    /// The canonical text: in a fixed order, and without the default values that all releases agree on. It parses to an equal manifest.
     pub fn to_yaml(&self) -> String {
         write::yaml(self)
     }

@@ -265,13 +265,12 @@ impl CommandRecord {
     /// to secrets remain.
     #[must_use]
     pub fn without_secrets(mut self) -> Self {
-        let is_reference = |text: &str| {
-            let source = text.strip_circumfix("${", '}');
-            source.is_some_and(|source| source.parse::<crate::secret::SecretSource>().is_ok())
-        };
-        let values = self.env.values_mut().filter(|value| !is_reference(value));
+        let values = self
+            .env
+            .values_mut()
+            .filter(|value| !crate::secret::is_reference(value));
         for value in values.chain(self.args.iter_mut().skip(1)) {
-            "***".clone_into(value);
+            crate::credentials::HIDDEN.clone_into(value);
         }
         self
     }

@@ -206,6 +206,12 @@ impl Template {
     }
 }
 
+/// Whether `text` is exactly one reference to a secret, which reveals nothing.
+pub fn is_reference(text: &str) -> bool {
+    let source = text.strip_circumfix("${", '}');
+    source.is_some_and(|source| source.parse::<SecretSource>().is_ok())
+}
+
 /// Percent-encodes a value for a URL. The caller must protect the result as it protects the value.
 pub fn encode_for_url(value: &str) -> String {
     let mut out = String::with_capacity(3 * value.len());

@@ -66,6 +66,10 @@ const BORDERS: &[(&str, &[&str])] = &[
         &["axum", "clap", "weft-control", "weft-control-plane"],
     ),
     ("host/control-plane", &["axum", "clap", "weft-operations"]),
+    (
+        "host/checks",
+        &["axum", "clap", "weft-control", "weft-control-plane"],
+    ),
     ("host/folder", &["axum", "clap", "weft-api", "weft-runtime"]),
     ("host/authority", &["clap", "tokio*", "wasmtime*"]),
     ("host/https", &["axum", "clap", "weft-host"]),

@@ -41,6 +41,8 @@ pub struct Address {
     pub(crate) user_timeout: Option<Duration>,
     /// The parameters that have no effect, each with the reason.
     pub(crate) ineffective: Vec<&'static str>,
+    /// A parameter that asks for more protection than `sslmode` gives.
+    pub(crate) unmet_tls: Option<&'static str>,
 }
 
 /// The servers and files that an address makes a host use.
@@ -51,6 +53,8 @@ pub struct Reach {
     pub sockets: Vec<PathBuf>,
     /// Certificates and keys.
     pub files: Vec<PathBuf>,
+    /// The name of the database, followed by the `options` that may select a schema.
+    pub database: String,
 }
 
 /// A parameter: as it is written, its key and its value.
@@ -101,7 +105,11 @@ impl Address {
             Host::Unix(path) => Some(path.clone()),
             Host::Tcp(_) => None,
         });
+        let config = &address.config;
+        let name = config.get_dbname().or(config.get_user()).unwrap_or_default();
+
         Ok(Reach {
+            database: format!("{name} {}", config.get_options().unwrap_or_default()),
             servers: address
                 .servers()
                 .map(|(name, port)| (name.to_owned(), port))
@@ -146,6 +154,7 @@ impl Address {
             is_pooler: false,
             user_timeout: None,
             ineffective: Vec::new(),
+            unmet_tls: None,
         };
 
         let is_url = text.starts_with("postgres://") || text.starts_with("postgresql://");
@@ -183,8 +192,11 @@ impl Address {
 
         let unused = parameters
             .iter()
-            .filter_map(|(_, key, value)| lacks_effect(key, value, address.ssl_mode));
+            .filter_map(|(_, key, value)| lacks_effect(key, value));
         address.ineffective = unused.collect();
+        address.unmet_tls = parameters
+            .iter()
+            .find_map(|(_, key, value)| unmet_tls(key, value, address.ssl_mode));
 
         if address.certificate_file.is_some() != address.key_file.is_some() {
             return Err(OpenError::HalfIdentity);
@@ -223,7 +235,7 @@ impl Address {
 }
 
 /// Says why an accepted parameter has no effect, if it has none.
-fn lacks_effect(key: &str, value: &str, ssl_mode: SslMode) -> Option<&'static str> {
+fn lacks_effect(key: &str, value: &str) -> Option<&'static str> {
     Some(match (key, value.to_ascii_lowercase().as_str()) {
         ("load_balance_hosts", "random") => {
             "`load_balance_hosts` has no effect, because servers are tried in the order of the address"
@@ -234,15 +246,22 @@ fn lacks_effect(key: &str, value: &str, ssl_mode: SslMode) -> Option<&'static st
         ("gssencmode", "prefer") => {
             "`gssencmode=prefer` has no effect, because connections are encrypted only with TLS"
         }
+        ("tcp_user_timeout", _) if !cfg!(target_os = "linux") => {
+            "`tcp_user_timeout` has no effect except on Linux"
+        }
+        _ => return None,
+    })
+}
+
+/// Says why a parameter that asks for TLS or for a verified server does not get that, if it does not.
+fn unmet_tls(key: &str, value: &str, ssl_mode: SslMode) -> Option<&'static str> {
+    Some(match (key, value.to_ascii_lowercase().as_str()) {
         ("sslrootcert", _) if ssl_mode < SslMode::VerifyCa => {
             "`sslrootcert` has no effect, because this `sslmode` verifies no certificate"
         }
         ("sslcert", _) if ssl_mode == SslMode::Disable => "`sslcert` has no effect, because TLS is disabled",
         ("sslnegotiation", "direct") if ssl_mode < SslMode::VerifyCa => {
             "`sslnegotiation` has no effect on connections without TLS, which this `sslmode` allows"
-        }
-        ("tcp_user_timeout", _) if !cfg!(target_os = "linux") => {
-            "`tcp_user_timeout` has no effect except on Linux"
         }
         _ => return None,
     })

@@ -29,6 +29,7 @@ use crate::pooler;
 use crate::server::{Endpoint, Server, Socket};
 use crate::session::Session;
 use crate::target::{ServerRole, Target};
+use crate::time_zone::SessionZone;
 use crate::tls::Tls;
 
 /// The longest wait for a cancel request.
@@ -83,8 +84,7 @@ pub(crate) struct Connector {
     is_pooler: AtomicBool,
     /// Whether a statement behind a pooler may have needed a composite type.
     needs_row_types: AtomicBool,
-    /// Whether a failed TLS handshake was logged.
-    has_warned: AtomicBool,
+    zone: SessionZone,
     /// Whether callers begin and end transactions themselves.
     is_direct: bool,
     pub(crate) target: Target,
@@ -115,7 +115,7 @@ impl Connector {
             is_direct,
             is_pooler: address.is_pooler.into(),
             needs_row_types: AtomicBool::new(false),
-            has_warned: AtomicBool::new(false),
+            zone: SessionZone::default(),
             target: address.target,
             first: AtomicUsize::new(0),
             generation: AtomicUsize::new(0),
@@ -125,6 +125,11 @@ impl Connector {
             indirect_code: IndirectCode::default(),
             tasks,
         }
+    }
+
+    /// Sets the time zone of its sessions.
+    pub(crate) fn in_zone(self, zone: SessionZone) -> Self {
+        Self { zone, ..self }
     }
 
     /// Makes logins keep the settings of the server, as they do behind a pooler.
@@ -222,11 +227,10 @@ impl Connector {
                     if may_switch
                         && error
                             .code()
-                            .map_or(is_tls, |code| WRONG_ENCRYPTION.contains(code)) =>
+                            .map_or(is_tls && !is_failed_handshake(&error), |code| {
+                                WRONG_ENCRYPTION.contains(code)
+                            }) =>
                 {
-                    if is_tls && error.code().is_none() {
-                        self.warn_of_failed_handshake(&error);
-                    }
                     (is_tls, may_switch, refusal) = (!is_tls, false, Some(error));
                 }
                 // If the second attempt got no error from the server, report the first refusal, which is more
@@ -258,21 +262,6 @@ impl Connector {
             is_tls,
             is_pooler,
         })
-    }
-
-    /// Says once that a server offers TLS which this client cannot use.
-    fn warn_of_failed_handshake(&self, error: &tokio_postgres::Error) {
-        let error = error_chain(error);
-        if error.contains("TLS handshake")
-            && !error.contains("does not support TLS")
-            && !self.has_warned.swap(true, Relaxed)
-        {
-            tracing::warn!(
-                error,
-                "the TLS handshake with Postgres has failed, so `sslmode=prefer` connects without encryption: give the server an X.509 \
-                 version 3 certificate with an RSA, P-256, P-384 or Ed25519 key"
-            );
-        }
     }
 
     async fn open(
@@ -352,7 +341,7 @@ impl Connector {
     ) -> Result<(Client, ServerRole, Driver), tokio_postgres::Error> {
         let mut login = config.clone();
         if !is_pooler {
-            login.options(config.get_options().unwrap_or_default().to_owned() + &pooler::options());
+            login.options(config.get_options().unwrap_or_default().to_owned() + &pooler::options(self.zone));
         }
         Ok(match tls {
             None => {
@@ -473,6 +462,11 @@ impl Canceller {
     /// Replaces all sessions of this generation.
     pub(crate) fn retire(&self) {
         self.connector.generation.fetch_max(self.generation + 1, Relaxed);
+    }
+
+    /// The time zone of the session.
+    pub(crate) fn zone(&self) -> SessionZone {
+        self.connector.zone
     }
 
     /// The number of changes of the schema that this host knows of.
@@ -602,6 +596,12 @@ impl Connections {
         }
         session.idle() <= IDLE_TRUST || matches!(timeout(CHECK_WAIT, session.ask()).await, Ok(true))
     }
+}
+
+/// Whether a server has offered TLS, and the handshake has then failed. That must not end in a connection without encryption.
+fn is_failed_handshake(error: &tokio_postgres::Error) -> bool {
+    let error = error_chain(error);
+    error.contains("TLS handshake") && !error.contains("does not support TLS")
 }
 
 #[cfg(test)]

@@ -83,6 +83,7 @@ use crate::session::{Failure, Lease, Step, Work};
 use crate::standalone::MAY_WRITE_THROUGH_VIEW;
 use crate::standby::{Standby, end_write};
 use crate::target::Target;
+pub use crate::time_zone::{OtherZone, SessionZone};
 use crate::transaction::Transaction;
 
 /// The default number of connections. It is a tenth of a server's default limit, because other hosts need connections
@@ -132,6 +133,8 @@ pub struct PostgresOptions {
     pub ca_file: Option<PathBuf>,
     /// The isolation level of transactions.
     pub isolation: Isolation,
+    /// The time zone of sessions.
+    pub zone: SessionZone,
     /// The address of a standby for each region that has one.
     pub standbys: BTreeMap<String, String>,
     /// The identity that `url` had when it last answered. Until `url` answers, only a standby with this identity may take over.
@@ -148,6 +151,7 @@ impl PostgresOptions {
             connections: CONNECTIONS_DEFAULT,
             ca_file: None,
             isolation: Isolation::default(),
+            zone: SessionZone::default(),
             standbys: BTreeMap::new(),
             database: None,
             name: String::new(),
@@ -181,6 +185,15 @@ impl PostgresOptions {
         all.sort_unstable();
         all.dedup();
         all
+    }
+
+    /// Describes a parameter that asks for TLS or for a verified server, but would not get that.
+    pub fn unmet_tls(&self) -> Option<&'static str> {
+        let (own, standbys) = self.addresses().ok()?;
+        standbys
+            .into_iter()
+            .chain([own])
+            .find_map(|address| address.unmet_tls)
     }
 
     /// Reads the provider's own address, and those of its standbys.
@@ -275,11 +288,13 @@ impl PostgresSql {
         for (region, address) in options.standbys.keys().zip(&of_standbys) {
             // The primary's pool uses a standby after its promotion.
             servers.extend(options.servers(address)?);
-            let connector = Connector::new(address, options.servers(address)?, false, tasks.clone());
+            let connector = Connector::new(address, options.servers(address)?, false, tasks.clone())
+                .in_zone(options.zone);
             standbys.push(Standby::new(region, connector, connections));
         }
 
-        let connector = Arc::new(Connector::new(&address, servers, false, tasks.clone()));
+        let connector =
+            Arc::new(Connector::new(&address, servers, false, tasks.clone()).in_zone(options.zone));
         let [pool, reserved] =
             [connections, 1].map(|len| Pool::new(Connections::new(connector.clone()), len));
         let monitor = Monitor::new(connector.clone(), [pool.clone(), reserved.clone()], standbys);

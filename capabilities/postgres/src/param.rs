@@ -46,6 +46,30 @@ pub(crate) fn check(places: &[Type], params: &[SqlValue]) -> Result<(), SqlError
     Ok(())
 }
 
+/// Whether the server would cut or round a value to the type of its place. A wider column would have kept that value.
+pub(crate) fn would_round(places: &[Type], params: &[SqlValue]) -> bool {
+    let is_wider_than_f32 = |text: &str| {
+        let narrow = text
+            .parse::<f32>()
+            .map(|narrow| narrow.to_string().parse::<f64>().ok());
+        narrow.is_ok_and(|narrow| narrow != text.parse().ok())
+    };
+    let has_more_than_zeros =
+        |text: Option<&str>| text.is_some_and(|text| text.contains(|c| ('1'..='9').contains(&c)));
+
+    places.iter().zip(params).any(|(place, param)| match param {
+        SqlValue::Real(number) if *place == Type::FLOAT4 => is_wider_than_f32(&number.to_string()),
+        SqlValue::Integer(number) if *place == Type::FLOAT4 => is_wider_than_f32(&number.to_string()),
+        SqlValue::Text(text) if *place == Type::FLOAT4 => is_wider_than_f32(text),
+        SqlValue::Text(text) if *place == Type::DATE => has_more_than_zeros(text.get("2000-01-01".len()..)),
+        SqlValue::Text(text) if [Type::TIMESTAMP, Type::TIME].contains(place) => {
+            let time = text.split_once(':').map(|(_, time)| time);
+            has_more_than_zeros(time.and_then(|time| Some(time.split_once(['+', '-'])?.1)))
+        }
+        _ => false,
+    })
+}
+
 impl fmt::Debug for Param<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("_")
@@ -87,5 +111,33 @@ impl ToSql for Param<'_> {
         out: &mut BytesMut,
     ) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
         self.to_sql(place, out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_value_that_its_place_cannot_hold_would_be_rounded() {
+        let text = |text: &str| SqlValue::Text(text.to_owned());
+        for (place, value, is_rounded) in [
+            (Type::FLOAT4, SqlValue::Real(0.1), false),
+            (Type::FLOAT4, SqlValue::Real(0.123_456_789_012), true),
+            (Type::FLOAT4, SqlValue::Integer(16_777_217), true),
+            (Type::FLOAT4, text("1.000000001"), true),
+            (Type::FLOAT8, SqlValue::Real(0.123_456_789_012), false),
+            (Type::DATE, text("2024-02-29T00:00:00Z"), false),
+            (Type::DATE, text("2024-02-29 10:00"), true),
+            (Type::TIMESTAMP, text("2024-02-29 10:00:00.5+00:00"), false),
+            (Type::TIMESTAMP, text("2024-02-29 10:00:00-05"), true),
+            (Type::TIMESTAMPTZ, text("2024-02-29 10:00:00-05"), false),
+        ] {
+            assert_eq!(
+                would_round(std::slice::from_ref(&place), std::slice::from_ref(&value)),
+                is_rounded,
+                "{value:?} as {place}"
+            );
+        }
     }
 }

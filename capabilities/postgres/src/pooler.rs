@@ -9,6 +9,7 @@ use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 use weft_capabilities::sql::execution::TIME_DEFAULT;
 
+use crate::time_zone::SessionZone;
 use crate::{pool_variables, reset};
 
 /// The types of a database that a session looks up when it is opened, with one to three queries each.
@@ -18,39 +19,43 @@ const WITHOUT_ROWS: &str = "'c' NOT IN (t.typtype, coalesce(e.typtype, 'b'))";
 const ORDER: &str = "ORDER BY 'c' IN (t.typtype, coalesce(e.typtype, 'b')), e.oid IS NOT NULL LIMIT 1000";
 
 /// The server's own timeouts, for when this host can't cancel a statement, and the forms of values.
-fn settings(time: Duration) -> [String; 6] {
-    [
+fn settings(time: Duration, zone: SessionZone) -> Vec<String> {
+    let mut settings = vec![
         format!("statement_timeout={}", time.as_micros().div_ceil(1_000).max(1)),
         format!(
             "idle_in_transaction_session_timeout={}",
             time.max(TIME_DEFAULT).as_millis()
         ),
-        "TimeZone=UTC".to_owned(),
         "DateStyle=ISO".to_owned(),
         "bytea_output=hex".to_owned(),
         "extra_float_digits=1".to_owned(),
-    ]
+    ];
+    settings.extend((zone == SessionZone::Utc).then(|| "TimeZone=UTC".to_owned()));
+    settings
 }
 
 /// The settings as `options` of a login.
-pub(crate) fn options() -> String {
-    settings(TIME_DEFAULT)
-        .map(|setting| format!(" -c {setting}"))
-        .concat()
-        + " -c weft.options=on"
+pub(crate) fn options(zone: SessionZone) -> String {
+    format!(
+        " -c {} -c weft.options=on",
+        settings(TIME_DEFAULT, zone).join(" -c ")
+    )
 }
 
 /// `begin` with the settings, for statements of at most `time`.
-pub(crate) fn with_settings(begin: &str, time: Duration) -> String {
+pub(crate) fn with_settings(begin: &str, time: Duration, zone: SessionZone) -> String {
     format!(
         "{begin}; SET LOCAL client_encoding=UTF8; SET LOCAL {}",
-        settings(time).join("; SET LOCAL ")
+        settings(time, zone).join("; SET LOCAL ")
     )
 }
 
 /// The settings as commands whose effect outlasts their transaction. The caller must reset the connection before it leaves it.
-pub(crate) fn lasting_settings(time: Duration) -> String {
-    format!("SET client_encoding=UTF8; SET {}", settings(time).join("; SET "))
+pub(crate) fn lasting_settings(time: Duration, zone: SessionZone) -> String {
+    format!(
+        "SET client_encoding=UTF8; SET {}",
+        settings(time, zone).join("; SET ")
+    )
 }
 
 /// The names of the settings that the pooler has made on the server's connection, with the roles last.

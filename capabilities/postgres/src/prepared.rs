@@ -2,7 +2,8 @@
 //!
 //! A prepared statement keeps the types that its parameters had. After a column has been widened, the server would still
 //! round each value to the former type, without an error. So all statements are dropped when the host learns of a change
-//! of the schema ([`crate::notifications`]), and statements with parameters expire.
+//! of the schema ([`crate::notifications`]), and statements with parameters expire. A value that
+//! would be rounded never meets a type from the cache.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -76,6 +77,16 @@ impl PreparedStatements {
         entry.last_use = self.uses;
         let is_valid = entry.expires.is_none_or(|expires| Instant::now() < expires);
         is_valid.then_some(&entry.prepared)
+    }
+
+    /// Forgets the statement for `text` if its types would round one of `params`, because a column may have become wider unannounced.
+    pub(crate) fn forget_if_rounding(&mut self, text: &str, params: &[SqlValue]) {
+        if self
+            .peek(text)
+            .is_some_and(|kept| param::would_round(&kept.params, params))
+        {
+            self.remove(text);
+        }
     }
 
     /// Returns the entry for `text` even if it has expired, for the properties that depend only on the text.

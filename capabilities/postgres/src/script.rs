@@ -17,6 +17,7 @@ use weft_capabilities::sql::tables::Dialect;
 
 use crate::notifications::ANNOUNCE_SCHEMA_CHANGE;
 use crate::pooler::{self, PoolSettings};
+use crate::time_zone::SessionZone;
 
 /// How long a statement waits for a lock, unless the script sets it: actors' statements on that table queue behind it.
 const LOCK_TIMEOUT: &str = "10s";
@@ -25,6 +26,7 @@ pub(crate) async fn run(
     client: &Client,
     script: &Script,
     pool_settings: Option<&mut PoolSettings>,
+    zone: SessionZone,
     deadline: Instant,
 ) -> Result<(), SqlError> {
     if let Some(pool_settings) = pool_settings {
@@ -33,7 +35,7 @@ pub(crate) async fn run(
 
         // The connection keeps no prepared statements.
         let reset = pool_settings.reset() + "; DEALLOCATE ALL";
-        let ran = run_behind_pooler(client, script, &reset, deadline).await;
+        let ran = run_behind_pooler(client, script, &reset, zone, deadline).await;
         if ran.is_err() {
             // If this fails too, the connection is lost, and the pooler closes the server's.
             drop(client.batch_execute(&format!("ROLLBACK; {reset}")).await);
@@ -77,10 +79,11 @@ async fn run_behind_pooler(
     client: &Client,
     script: &Script,
     reset: &str,
+    zone: SessionZone,
     deadline: Instant,
 ) -> Result<(), SqlError> {
     let Script { before, after, .. } = script;
-    let settings = pooler::lasting_settings(deadline.saturating_duration_since(Instant::now()));
+    let settings = pooler::lasting_settings(deadline.saturating_duration_since(Instant::now()), zone);
     let commit = if script.is_atomic { "" } else { "COMMIT; BEGIN" };
     // The settings are committed, so that a `ROLLBACK` in the script does not undo them.
     let before =

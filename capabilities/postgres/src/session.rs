@@ -194,7 +194,11 @@ impl Session {
         // With whole minutes, the next call of the same actor needs no further command.
         let limit = Duration::from_mins(left.as_secs() / 60 + 1);
         // The caller's own statement reports a broken connection.
-        if self.own(&crate::pooler::lasting_settings(limit)).await.is_ok() {
+        if self
+            .own(&crate::pooler::lasting_settings(limit, self.canceller.zone()))
+            .await
+            .is_ok()
+        {
             self.time_limit = limit;
         }
     }
@@ -275,6 +279,7 @@ impl Session {
         in_transaction: bool,
     ) -> Result<Output, Failure> {
         let step = Step { text, params, effect };
+        self.statements.forget_if_rounding(text, params);
         let prepared = self.prepared(text, in_transaction).await?;
         prepared.check(params).map_err(Failure::Reported)?;
 
@@ -582,6 +587,7 @@ impl Lease {
                 &session.client,
                 script,
                 session.is_pooled.then_some(&mut session.pool_settings),
+                session.canceller.zone(),
                 deadline,
             ),
         )

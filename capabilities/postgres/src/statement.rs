@@ -103,6 +103,12 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
         return Err(denial::of_command(word));
     }
 
+    if takes_lock_of_session(statement) {
+        return Err(SqlError::Denied {
+            what: "a lock of the session, which would end with this call while `pg_advisory_xact_lock` lasts for a transaction,".to_owned(),
+        });
+    }
+
     // It has the effect of `SET`. If it is written in another way, it runs, and the connection is reset afterwards.
     if let Some(is_local) = set_config_is_local(statement) {
         if in_transaction && is(&"SELECT") && is_local {
@@ -156,6 +162,27 @@ fn set_config_is_local(statement: &str) -> Option<bool> {
         (before_last, last) = (last, piece.text);
     }
     all_are_local
+}
+
+/// Whether the statement calls a function that takes an advisory lock until its session ends.
+fn takes_lock_of_session(statement: &str) -> bool {
+    const FUNCTIONS: [&str; 4] = [
+        "pg_advisory_lock",
+        "pg_advisory_lock_shared",
+        "pg_try_advisory_lock",
+        "pg_try_advisory_lock_shared",
+    ];
+
+    let mut last = "";
+    pieces(statement, Dialect::Postgres)
+        .filter(Piece::is_code)
+        .any(|piece| {
+            let name = std::mem::replace(&mut last, piece.text).trim_matches('"');
+            piece.text == "("
+                && FUNCTIONS
+                    .iter()
+                    .any(|function| function.eq_ignore_ascii_case(name))
+        })
 }
 
 #[cfg(test)]
@@ -224,6 +251,30 @@ mod tests {
         }
         for statement in ["select 1", "(SELECT 1)", "values (1)"] {
             assert_eq!(check(statement).unwrap(), Kind::Reads, "{statement}");
+        }
+    }
+
+    #[test]
+    fn lock_of_a_session_is_refused_but_its_name_may_be_text() {
+        for call in [
+            "pg_advisory_lock(1)",
+            "pg_catalog.PG_TRY_ADVISORY_LOCK /* */ (1)",
+            "\"pg_advisory_lock_shared\"(1, 2)",
+        ] {
+            for in_transaction in [false, true] {
+                let refused = super::check(&format!("SELECT {call}"), in_transaction).unwrap_err();
+                assert!(refused.to_string().contains("pg_advisory_xact_lock"), "{call}");
+            }
+        }
+        for harmless in [
+            "pg_advisory_xact_lock(1)",
+            "'pg_advisory_lock(1)'",
+            "pg_advisory_lock FROM t",
+        ] {
+            assert_eq!(
+                super::check(&format!("SELECT {harmless}"), true).unwrap(),
+                Kind::Reads
+            );
         }
     }
 }

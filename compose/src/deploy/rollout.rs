@@ -13,7 +13,7 @@ use crate::diff::Sign;
 use crate::encoding::{VERSION, decode, encode};
 use crate::fault::{Collector, Faults};
 use crate::key::{self, Key};
-use crate::manifest::{Manifest, parse};
+use crate::manifest::{Manifest, parse_retained};
 use crate::name::{ActorName, HostName, ProviderName};
 use crate::record::ProviderRecord;
 use crate::record::{ActorRecord, AppRecord, LinkRecord};
@@ -42,7 +42,7 @@ impl Canary {
     #[must_use]
     pub fn read(parts: &[&RevisionRecord]) -> Option<Self> {
         let first = parts.first()?;
-        let manifest = parse(
+        let manifest = parse_retained(
             "the manifest of the rollout",
             &manifest_of(parts.iter().copied())?,
         )

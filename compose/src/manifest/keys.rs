@@ -58,7 +58,7 @@ pub(crate) static MANIFEST: Object = Object {
         ),
         optional(
             "protectCallers",
-            "Refuse a later deploy, rollback or deletion that would break a caller in another app, or strand stored jobs. Default: `false`, which only warns.",
+            "Refuse a later deploy, rollback or deletion that would break a caller in another app, or strand stored jobs. With `false`, such a change only causes a warning. Default: `true`.",
             Shape::Bool,
         ),
         optional(

@@ -48,6 +48,18 @@ pub fn parse(file_name: &str, text: &str) -> Result<Manifest, Faults> {
 /// # Errors
 /// All faults, as for [`parse`], each with its own file.
 pub fn parse_layers(texts: &[Layer<'_>]) -> Result<Manifest, Faults> {
+    read(texts, false)
+}
+
+/// Parses the manifest of a revision in the control store. Such a text may omit `protectCallers: false` and `missed: skip`.
+///
+/// # Errors
+/// All faults, as for [`parse`].
+pub fn parse_retained(file: &str, text: &str) -> Result<Manifest, Faults> {
+    read(&[Layer { file, text }], true)
+}
+
+fn read(texts: &[Layer<'_>], is_retained: bool) -> Result<Manifest, Faults> {
     let file_name = texts.first().map_or("", |layer| layer.file);
     let mut reader = Reader {
         faults: Collector::new(file_name.into()),
@@ -56,6 +68,7 @@ pub fn parse_layers(texts: &[Layer<'_>]) -> Result<Manifest, Faults> {
         actors: BTreeSet::new(),
         providers: BTreeSet::new(),
         capabilities: BTreeMap::new(),
+        is_retained,
     };
     let starts = layers::starts(texts);
     let root = layers::tree(texts, &mut reader.faults, &mut Vec::new());
@@ -143,7 +156,7 @@ impl Reader {
             protect_callers: fields
                 .get("protectCallers")
                 .and_then(|e| self.boolean(e))
-                .unwrap_or_default(),
+                .unwrap_or(!self.is_retained),
             record,
             rollout,
             actors,

@@ -51,9 +51,7 @@ pub(super) fn tree(manifest: &Manifest) -> Yaml {
     if let Some(places) = reserve {
         keys.put("reserve", Raw(places.to_string()));
     }
-    if *protect_callers {
-        keys.put("protectCallers", Raw("true".to_owned()));
-    }
+    keys.plain("protectCallers", protect_callers);
     if let Some(record) = record {
         keys.text("record", &record.to_string());
     }

@@ -348,8 +348,15 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "jwt",
-            "Require a bearer token, and pass its claims to the actor in the header `Weft-Claims`.",
-            Shape::Object(&guards::JWT),
+            "Require a bearer token, and pass its claims to the actor in the header `Weft-Claims`. `none` confirms that the route opens paths which have needed a token.",
+            Shape::Either(
+                &Shape::Object(&guards::JWT),
+                &Shape::Pattern {
+                    pattern: "^none$",
+                    len_max: 4,
+                    examples: &["none"],
+                },
+            ),
         ),
         optional(
             "push",

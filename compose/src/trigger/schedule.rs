@@ -62,12 +62,11 @@ pub struct ScheduleRecord {
 }
 
 /// The policy for ticks that were missed while the controllers had no leader.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum Missed {
     /// None of them runs.
-    #[default]
     Skip,
     /// The last of them runs.
     Run,
@@ -245,7 +244,7 @@ pub(crate) static KEYS: Object = Object {
         optional(
             "missed",
             "Policy for runs that are more than a minute late: `run` makes up for the latest missed run, and `skip` \
-             skips them all. Default: `skip`.",
+             skips them all. Default: `run`.",
             Shape::Text { len_max: 4 },
         ),
     ],
@@ -281,7 +280,11 @@ impl TriggerRecord for ScheduleRecord {
                 every: every?,
                 timezone: timezone.unwrap_or_else(|| UTC.to_owned()),
                 call: call?,
-                missed: missed.unwrap_or_default(),
+                missed: missed.unwrap_or(if reader.is_retained {
+                    Missed::Skip
+                } else {
+                    Missed::Run
+                }),
             }),
         })
     }
@@ -297,9 +300,7 @@ impl TriggerRecord for ScheduleRecord {
             keys.text("timezone", &self.timezone);
         }
         keys.text("call", &self.call.to_string());
-        if self.missed != Missed::default() {
-            keys.plain("missed", self.missed);
-        }
+        keys.plain("missed", self.missed);
         keys
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct Reader {
     pub(crate) providers: BTreeSet<String>,
     /// The capability of each provider without faults.
     pub(crate) capabilities: BTreeMap<String, Capability>,
+    /// Whether the text comes from the control store, where an absent key keeps the default that it had when it was stored.
+    pub(crate) is_retained: bool,
 }
 
 impl Reader {

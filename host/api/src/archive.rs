@@ -51,6 +51,9 @@ pub struct Import {
     /// Import even if the controller or another host has other records, which are then discarded.
     #[serde(default)]
     pub replace: bool,
+    /// Import even if running actors then no longer reach their data, because the archive names other stores.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_copy: bool,
     /// Only check whether the records may be replaced; `records` can be left out.
     #[serde(default)]
     pub dry_run: bool,

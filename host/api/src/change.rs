@@ -24,7 +24,7 @@ pub struct Deploy {
     /// The schema migration files of each provider with `migrations`, keyed by its name in the app, in execution order.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub migrations: BTreeMap<String, Vec<crate::SchemaFile>>,
-    /// How to handle schema migrations that an earlier version of Weft skipped. By default they stay skipped.
+    /// How to handle schema migrations that may have run without a record, as in a database with tables but no history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_migrations: Option<crate::SkippedFiles>,
     /// A name that the client chooses for itself. It is recorded after the authenticated sender, such as `uid:N` or
@@ -48,7 +48,7 @@ pub struct Deploy {
     /// Make the change even if `protectCallers` would refuse it, because it breaks a caller or strands stored jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub break_callers: bool,
-    /// Let a provider return to a store from which its data was copied, although that store lacks the later writes.
+    /// Make the change even if actors then no longer reach data that they reach now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_copy: bool,
 }

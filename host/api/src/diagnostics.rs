@@ -82,6 +82,9 @@ pub struct HostFacts {
     /// The actors with a job that has been due for over five minutes, each with that time in seconds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub late_jobs_s: BTreeMap<String, u64>,
+    /// The actors for which the host has dropped messages or changes of keys in the last 15 minutes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actors_with_dropped_events: Vec<String>,
     /// What the host has observed in the last minutes.
     #[serde(default)]
     pub trends: Trends,

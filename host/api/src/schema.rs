@@ -46,7 +46,7 @@ pub struct MigrateSchema {
     pub files: Vec<SchemaFile>,
     /// Only report which files would run.
     pub dry_run: bool,
-    /// How to handle files that an earlier version skipped. By default they stay skipped.
+    /// How to handle files that may have run without a record in the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<SkippedFiles>,
 }

@@ -58,6 +58,9 @@ pub struct PutSecret {
     /// HKDF-SHA256 and ChaCha20-Poly1305. The info is `weft secret v1`; the associated data is the name, a line feed
     /// and the version in decimal digits.
     pub sealed: String,
+    /// Store the value even if it leads a provider to another store, so that actors no longer reach their data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_copy: bool,
     /// A name that the client chooses for itself. It is recorded after the authenticated sender.
     pub by: Option<String>,
 }

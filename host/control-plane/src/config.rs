@@ -65,6 +65,12 @@ pub struct Config {
     pub admin: Option<SocketAddr>,
     /// The certificate of that address. Without it, the API is served without TLS.
     pub admin_tls: Option<CertificateFiles>,
+    /// Whether that address may be beyond loopback without a certificate.
+    pub allows_admin_without_tls: bool,
+    /// Whether a route may fetch its keys from another machine without TLS.
+    pub allows_jwks_without_tls: bool,
+    /// Whether the host joins through a NATS server that accepts clients from the network without a login.
+    pub allows_nats_without_login: bool,
     /// Whether requests over HTTP are redirected to HTTPS.
     pub redirect_http: bool,
     /// Networks whose `X-Forwarded-*` headers are trusted.
@@ -139,6 +145,13 @@ impl Config {
             self.redirect_http && self.https.is_none() && self.trusted_proxies.is_empty(),
             "--redirect-http would redirect every request endlessly: add --https ADDR, or --trusted-proxy CIDR for a proxy that \
              serves HTTPS"
+                .to_owned(),
+        );
+
+        fault(
+            self.admin.is_some_and(|admin| !admin.ip().is_loopback()) && self.admin_tls.is_none() && !self.allows_admin_without_tls,
+            "--admin beyond loopback would send access tokens in clear: add --admin-tls CERT:KEY, or accept that with \
+             --allow-admin-without-tls"
                 .to_owned(),
         );
 

@@ -12,18 +12,23 @@
 mod abandoned;
 mod artifacts;
 mod buckets;
-pub mod check;
+
+mod completion;
 mod context;
 mod current;
+mod dangers;
 mod delete;
 mod faults;
+
 mod history;
 mod homes;
 mod lattice_stores;
+mod left_data;
 mod links;
 mod order;
 mod outcome;
 pub(crate) mod placements;
+mod places;
 mod policies;
 mod precompile;
 mod quotas;
@@ -43,7 +48,7 @@ mod stores;
 mod surroundings;
 mod tokens;
 mod unused_stores;
-mod variables;
+
 mod verbosity;
 
 use std::collections::BTreeMap;
@@ -65,6 +70,7 @@ use weft_observability::{HostMetrics, step};
 use weft_runtime::artifact::Components;
 
 pub use self::abandoned::address_digest;
+pub use self::completion::Completed;
 pub use self::context::{Clients, Context};
 pub use self::outcome::DeployError;
 pub use self::outcome::{DeployOptions, Deployed, Planned};
@@ -140,6 +146,7 @@ impl Deployer {
             clients,
             metrics: metrics.clone(),
             purpose: Purpose::Service,
+            allows_jwks_without_tls: false,
         };
         Self {
             control,
@@ -172,6 +179,13 @@ impl Deployer {
     #[must_use]
     pub fn for_purpose(mut self, purpose: Purpose) -> Self {
         self.context.purpose = purpose;
+        self
+    }
+
+    /// Sets whether a route may fetch its keys from another machine without TLS.
+    #[must_use]
+    pub fn allowing_jwks_without_tls(mut self, is_allowed: bool) -> Self {
+        self.context.allows_jwks_without_tls = is_allowed;
         self
     }
 
@@ -263,9 +277,11 @@ impl Deployer {
         let deployed = async {
             let mut components = artifacts::load(&self.context.components, manifest, files, digests).await?;
             artifacts::preinitialize(&self.context.components, manifest, &mut components).await?;
+            let completed = self.complete(manifest, options.is_rollback(), by).await?;
             let request = Request {
-                declared: manifest,
-                manifest: manifest.clone().without_sources(),
+                declared: &completed.manifest,
+                manifest: completed.manifest.clone().without_sources(),
+                secrets: &completed.secrets,
                 components,
                 options,
                 by,
@@ -277,6 +293,37 @@ impl Deployer {
         let first_line =
             |error: &DeployError| error_chain(error).lines().next().unwrap_or_default().to_owned();
         traced_as(step, deployed, first_line).await
+    }
+
+    /// Reports that the manifest with which this host was started was refused with `error`. The condition lasts until the next deploy
+    /// of `app`. Returns `false` if the app has no revision that could keep serving.
+    ///
+    /// # Errors
+    /// The store can't be read.
+    pub async fn report_refused_manifest(
+        &self,
+        app: &AppName,
+        error: &DeployError,
+    ) -> Result<bool, DeployError> {
+        let Some(revision) = self.desired().await?.apps.get(app).map(|app| app.revision) else {
+            return Ok(false);
+        };
+
+        let reason = format!(
+            "revision {revision} keeps serving, because the manifest on this host's command line was not deployed. Correct that \
+             manifest, and deploy it with `weft deploy`: {}",
+            error_chain(error).replace('\n', "; ")
+        );
+        tracing::error!(app = app.as_str(), "{reason}");
+
+        let condition = Condition::in_app(ConditionKind::Manifest, app.clone(), app, reason)
+            .since(weft_os::clock::seconds_now());
+        self.progress()
+            .reported
+            .lock()
+            .outdated_manifests
+            .insert(app.clone(), (revision, condition));
+        Ok(true)
     }
 
     /// Another app that already has one of the routes of `manifest`.

@@ -27,7 +27,7 @@ pub mod mesh;
 pub mod policy;
 pub mod progress;
 pub mod reconcile;
-pub mod same_store;
+
 pub mod secret;
 pub mod shutdown;
 pub mod utilization;

@@ -61,6 +61,8 @@ pub struct Progress {
 pub struct Reported {
     /// The apps whose manifest this host has refused at its start, each with the revision that kept serving.
     pub(crate) outdated_manifests: BTreeMap<AppName, (u64, Condition)>,
+    /// The warnings about each app's last manifest, which its next deploy does not repeat.
+    pub(crate) warnings: BTreeMap<AppName, Vec<String>>,
     /// The moves whose clean-up fails.
     pub of_moves: Vec<Condition>,
     /// The faults of a joined machine and of other members.
@@ -72,6 +74,17 @@ pub struct Reported {
 }
 
 impl Reported {
+    /// Remembers `warnings` for `app`, and returns those that its previous deploy has not printed.
+    pub(crate) fn new_warnings(&mut self, app: &AppName, mut warnings: Vec<String>) -> Vec<String> {
+        let printed = self.warnings.remove(app).unwrap_or_default();
+        if !warnings.is_empty() {
+            self.warnings.insert(app.clone(), warnings.clone());
+        }
+
+        warnings.retain(|warning| !printed.contains(warning));
+        warnings
+    }
+
     fn current(&self, desired: &Desired) -> Vec<Condition> {
         let outdated = self
             .outdated_manifests

@@ -35,6 +35,8 @@ use weft_os::platform::{self, SOCKET_LEN_MAX};
 
 /// The layout that this version of Weft writes and reads.
 pub const VERSION: u32 = 1;
+/// An empty file in a folder that only `weft dev` has used.
+const DISPOSABLE: &str = "disposable";
 
 /// A shorter token could be guessed, and an empty one would admit everyone.
 const ADMIN_TOKEN_LEN_MIN: usize = 32;
@@ -249,6 +251,24 @@ impl DataDir {
     /// The folder of components.
     pub fn artifacts(&self) -> PathBuf {
         self.path.join("artifacts")
+    }
+
+    /// Whether the folder has no records, or only `weft dev` has used it.
+    pub fn is_disposable(&self) -> bool {
+        self.path().join(DISPOSABLE).exists() || !self.control().exists() && !self.records().exists()
+    }
+
+    /// Notes that a host starts in the folder, for `weft dev` or for anything else.
+    ///
+    /// # Errors
+    /// The folder cannot be changed.
+    pub fn note_use(&self, is_development: bool) -> io::Result<()> {
+        let marker = self.path().join(DISPOSABLE);
+        match (is_development, marker.exists()) {
+            (true, false) if self.is_disposable() => File::create(marker).map(drop),
+            (false, true) => std::fs::remove_file(marker),
+            _ => Ok(()),
+        }
     }
 
     /// The file of the control store.

@@ -43,15 +43,8 @@ impl Surroundings {
     /// Why the lattice orders nothing, although automatic HTTPS is enabled.
     fn hindrance(&self, https: &HttpsRecord) -> Option<String> {
         if self.lattice.is_some() && self.lattice != https.lattice {
-            let option = if https.redirects_http {
-                " --redirect-http"
-            } else {
-                ""
-            };
-            return Some(format!(
-                "this lattice was imported or copied, so it orders and renews no certificates: if it has replaced the \
-                 original, run `weft https enable{option}`, and otherwise `weft https disable`"
-            ));
+            return Some("this lattice was imported or copied, so it orders and renews no certificates: if it has replaced the \
+                 original, run `weft https enable`, and otherwise `weft https disable`".to_owned());
         }
 
         let no_listener = || "no host listens for HTTPS: start the hosts with --https 0.0.0.0:443".to_owned();

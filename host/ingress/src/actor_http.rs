@@ -93,6 +93,7 @@ impl ActorRequests {
         if !is_same_app {
             // Only the host and the callee's own app may vouch for claims.
             weft_web::jwt::remove_claims(request.headers_mut());
+            crate::invoker::remove_agent_of_host(request.headers_mut());
         }
 
         let secure = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);

@@ -329,6 +329,7 @@ impl Handler {
 
         // An actor may have routes with and without `jwt`, so no route passes this header on.
         remove_claims(request.headers_mut());
+        crate::invoker::remove_agent_of_host(request.headers_mut());
         if let Some(route) = preflight_route(state, request) {
             return Ok(Routed::to(route));
         }

@@ -354,3 +354,20 @@ fn refused(detail: &str) -> Failure {
 fn plain(text: &str) -> String {
     weft_compose::text::one_line(text, DETAIL_LEN_MAX)
 }
+
+/// Removes the `User-Agent` by which an actor recognizes the requests of schedules and probes. No other sender may use it.
+pub(crate) fn remove_agent_of_host(headers: &mut http::HeaderMap) {
+    let is_of_host = |agent: &http::HeaderValue| {
+        let agent = agent.as_bytes();
+        let mut marks = [&b"weft-schedule"[..], b"weft-probe"].into_iter();
+        marks.any(|mark| {
+            agent
+                .get(..mark.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(mark))
+        })
+    };
+
+    if headers.get_all(USER_AGENT).iter().any(is_of_host) {
+        headers.remove(USER_AGENT);
+    }
+}

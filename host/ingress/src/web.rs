@@ -111,7 +111,7 @@ impl Exchange<'_> {
         }
         if self.is_detour(request) {
             let detail = "the request would reach the target of a guarded route through another route: use the path and the \
-                method of the guarded route, without `..`, repeated slashes or needless escapes";
+                method of the guarded route, in the same letter case, and without `..`, `;`, repeated slashes or needless escapes";
             return Err(refuse(StatusCode::BAD_REQUEST, "ambiguous-path", detail));
         }
 
@@ -159,10 +159,13 @@ impl Exchange<'_> {
                 .and_then(|files| files.full_path(&own.path, path)),
         );
 
+        // Files are found only under their exact names.
+        let ignores_case = own.actor.is_some() && routes.may_differ_by_case(path);
+
         // The events of a WebSocket are POST requests. A route that lists its methods accepts them on purpose.
         let method = match request.method() {
             _ if is_websocket(request) && own.methods.is_empty() => Method::POST,
-            _ if readings.is_empty() => return false,
+            _ if readings.is_empty() && !ignores_case => return false,
             method => method.clone(),
         };
         readings.push(path.to_owned());
@@ -178,11 +181,17 @@ impl Exchange<'_> {
             *request.uri_mut() = other;
             methods.iter().any(|method| {
                 *request.method_mut() = method.clone();
-                let other = routes
-                    .find(request)
-                    .and_then(|route| route.web.as_ref())
-                    .map(|web| &web.record);
-                other.is_some_and(|other| is_bypassed(other, own))
+                let in_any_case = own
+                    .actor
+                    .as_ref()
+                    .and_then(|_| routes.find_ignoring_case(request));
+                let mut others = routes.find(request).into_iter().chain(in_any_case);
+                others.any(|other| {
+                    other
+                        .web
+                        .as_ref()
+                        .is_some_and(|web| is_bypassed(&web.record, own))
+                })
             })
         });
 

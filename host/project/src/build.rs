@@ -3,7 +3,7 @@
 //! A `.stamp` file beside each component records the digests of the last build's command, sources and component. An
 //! actor is rebuilt only if one of them has changed. The sources include the files that the compiler has read ([`inputs`]).
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -139,7 +139,7 @@ pub fn build_all(
             };
             scanner
                 .digest_of_output(&component)
-                .map(|built| format!("{inputs}{sdk} {built}{folder}\n"))
+                .map(|built| format!("{inputs}{sdk} {built}{folder}\n{}", source_lines(project, files)))
         };
 
         // Without cargo's list of inputs, only cargo can tell whether the component is current.
@@ -205,30 +205,86 @@ pub fn warn_of_obstacles(project: &Project, manifest: &Manifest) {
     }
 }
 
-/// Warns of each actor in the manifest `file` whose sources were edited after its build.
-pub fn warn_of_newer_sources(file: &Path, manifest: &Manifest) {
+/// Rejects the manifest `file` if one of its components was built from other sources than those beside it.
+///
+/// A pipeline may deploy a component without its stamp or its sources, so only a source that exists can differ.
+pub fn check_sources(file: &Path, manifest: &Manifest) -> Result<(), Failure> {
     let project = Project {
         manifest: file.to_owned(),
     };
     let mut scanner = Scanner::new(&project);
-    let modified = |file: &Path| file.metadata().and_then(|about| about.modified()).ok();
 
     for target in targets(manifest) {
         let output = project.path(&target.file);
-        let Some(built) = modified(&output) else { continue };
-        let sources = scan(&project, &target, &mut scanner).unwrap_or_default();
-
-        // A checkout changes times without an edit, and a build without `weft` leaves an old stamp.
         let stamp = fs::read_to_string(output.with_added_extension("stamp")).unwrap_or_default();
-        let is_stamped = stamp.starts_with(&inputs_digest(&project, &target, &sources).to_string());
-        if !is_stamped && let Some(newer) = sources.keys().find(|source| modified(source) > Some(built)) {
-            print_stderr(&format!(
-                "weft: warning: {} is newer than the build of {}: run `weft build` to include the change",
-                newer.display(),
+        let (summary, listed) = stamp.split_once('\n').unwrap_or_default();
+        // A build without `weft` leaves an old stamp, which describes another component.
+        if !scanner
+            .digest_of_output(&output)
+            .is_some_and(|built| summary.contains(&built.to_string()))
+        {
+            continue;
+        }
+
+        if let Some(source) = changed_source(&project, &target, listed, &mut scanner) {
+            let text = format!(
+                "{source} has changed since the build of {}, so the old code would be deployed: run `weft build` first, or `weft deploy` without a file",
                 target.name
-            ));
+            );
+            return Err(Failure::text(Exit::Input, text));
         }
     }
+    Ok(())
+}
+
+/// A source that differs from the lines that a stamp has `listed`.
+fn changed_source(
+    project: &Project,
+    target: &Target<'_>,
+    listed: &str,
+    scanner: &mut Scanner<'_>,
+) -> Option<String> {
+    let listed = BTreeMap::from_iter(
+        listed
+            .lines()
+            .filter_map(|line| line.split_once(' '))
+            .map(|(digest, path)| (path, digest)),
+    );
+    let mut has_sources = false;
+    for (path, built_from) in &listed {
+        match scanner.digest(&project.path(path)) {
+            Some(digest) if digest.to_string() != *built_from => return Some((*path).to_owned()),
+            found => has_sources |= found.is_some(),
+        }
+    }
+
+    // Without `sources`, a new file may be anything, such as an overlay.
+    let named = (has_sources && !target.sources.is_empty()).then(|| scanner.roots(target.sources))?;
+    let mut present = scanner
+        .scan(&named)
+        .ok()?
+        .into_keys()
+        .filter(|file| *file != project.manifest);
+    present.find_map(|file| relative_path(project, &file).filter(|path| !listed.contains_key(path.as_str())))
+}
+
+/// The lines of a stamp that name each source with its digest. They depend neither on the project's folder nor on times.
+fn source_lines(project: &Project, files: &Files) -> String {
+    let line =
+        |(file, digest): (&PathBuf, &Digest)| Some(format!("{digest} {}\n", relative_path(project, file)?));
+    files.iter().filter_map(line).collect()
+}
+
+/// The path that leads from the project's folder to `file`, if it fits into a line.
+fn relative_path(project: &Project, file: &Path) -> Option<String> {
+    let [folder, file] = [&project.path("."), file].map(|path| std::path::absolute(path).ok());
+    let (folder, file) = folder.zip(file)?;
+
+    let (steps, rest) = folder
+        .ancestors()
+        .enumerate()
+        .find_map(|(steps, above)| Some((steps, file.strip_prefix(above).ok()?)))?;
+    Some("../".repeat(steps) + rest.to_str().filter(|rest| !rest.contains('\n'))?)
 }
 
 /// Whether no source was saved during a build. Otherwise it is unknown which version the build has read. The lists can differ

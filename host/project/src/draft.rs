@@ -200,6 +200,21 @@ impl Draft {
         Ok(())
     }
 
+    /// Puts `comment` above the line of the manifest that has only `entry`.
+    pub(crate) fn comment_on(&mut self, entry: &str, comment: &str) -> Result<(), Failure> {
+        let text = self.manifest_text()?;
+        let lines = text
+            .split_inclusive('\n')
+            .map(|line| match line.split_once(entry) {
+                Some((indent, end)) if indent.trim().is_empty() && end.trim().is_empty() => {
+                    format!("{indent}# {comment}{end}{line}")
+                }
+                _ => line.to_owned(),
+            });
+        self.files.insert(self.project.manifest.clone(), lines.collect());
+        Ok(())
+    }
+
     /// Writes the files, and lists them.
     pub fn save(self) -> Result<Saved, Failure> {
         self.manifest()?;

@@ -323,10 +323,11 @@ impl Choice {
             (_, (name, backend)) => (name, backend, ""),
         };
 
-        draft.declare(
-            &["providers"],
-            &format!("{name}: {{ capability: {capability}, backend: {backend}{more} }}"),
-        )?;
+        let entry = format!("{name}: {{ capability: {capability}, backend: {backend}{more} }}");
+        draft.declare(&["providers"], &entry)?;
+        if backend == weft_compose::capability::LATTICE {
+            draft.comment_on(&entry, "`lattice` delivers at most once, so a failed handler loses its message. Jobs and `jetstream` retry.")?;
+        }
         Ok(Some(name.to_owned()))
     }
 }

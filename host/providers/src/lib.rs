@@ -11,16 +11,19 @@ pub mod bucket;
 pub mod confirmation;
 pub mod custody;
 pub mod custom;
+pub mod emptiness;
 pub mod files;
 pub(crate) mod gate;
 pub mod health;
 pub mod identity;
 pub mod key_value;
 pub mod lattice_store;
+pub mod place;
 pub mod quota;
 pub mod reach;
 pub mod reserve;
 pub mod room;
+pub mod same_store;
 pub mod sql;
 pub mod statements;
 pub mod usage;
@@ -733,7 +736,10 @@ pub fn check_options(record: &ProviderRecord) -> Result<(), InvalidOptions> {
                 "postgres://user@server/database"
             }
             ("url", _) => "nats://server",
-            ("addressing" | "deployment" | "isolation" | "layout" | "maxBytes" | "storage", _) => {
+            (
+                "addressing" | "deployment" | "isolation" | "layout" | "maxBytes" | "storage" | "timeZone",
+                _,
+            ) => {
                 return false;
             }
             _ => "secret",
@@ -788,8 +794,28 @@ pub fn ineffective_parameters(record: &ProviderRecord) -> Vec<&'static str> {
         .unwrap_or_default()
 }
 
+/// Describes a setting that asks for TLS or for a verified server, but would not get that. Secrets must be expanded.
+pub fn unmet_tls(record: &ProviderRecord) -> Option<String> {
+    match record.backend.as_str() {
+        "redis" => Some(redis_options(record).ok()?.check_ca_file().err()?.to_string()),
+        "s3" | "gcs" | "azure" => Some(cloud_options(record).ok()?.check_ca_file().err()?.to_string()),
+        "postgres" => {
+            let options = postgres_options(record).ok()?;
+            let of_address = options
+                .unmet_tls()
+                .map(|unmet| format!("{unmet}: set `sslmode=verify-full`"));
+            options
+                .check_ca_file()
+                .err()
+                .map(|error| error.to_string())
+                .or(of_address)
+        }
+        _ => None,
+    }
+}
+
 /// Asks a database on Postgres for its time zone, and returns a zone that is not UTC. Secrets must be expanded.
-pub async fn other_time_zone(record: &ProviderRecord) -> Option<String> {
+pub async fn other_time_zone(record: &ProviderRecord) -> Option<weft_postgres::OtherZone> {
     postgres_options(record).ok()?.other_time_zone().await
 }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use weft_blob::{CloudOptions, Service};
 use weft_compose::capability::standbys;
+use weft_compose::capability::{TIME_ZONE, ZONE_OF_DATABASE};
 use weft_compose::record::ProviderRecord;
+use weft_postgres::SessionZone;
 use weft_postgres::{Isolation, PostgresOptions};
 use weft_redis::{Deployment, RedisOptions};
 
@@ -68,6 +70,11 @@ pub(super) fn postgres_options(record: &ProviderRecord) -> Result<PostgresOption
         options.connections = len;
     }
     options.isolation = isolation(record)?;
+    options.zone = match text(record, TIME_ZONE) {
+        None | Some("utc") => SessionZone::Utc,
+        Some(ZONE_OF_DATABASE) => SessionZone::OfDatabase,
+        Some(_) => return Err(format!("{TIME_ZONE} must be `{ZONE_OF_DATABASE}` or `utc`")),
+    };
     Ok(options)
 }
 

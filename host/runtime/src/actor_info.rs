@@ -41,6 +41,8 @@ pub struct ActorInfo {
     pub outgoing: Arc<Semaphore>,
     /// Whether its invocations are replays, which stay out of the log and of `weft spy`.
     pub(crate) is_replayed: bool,
+    /// When a message or a change for the actor was last dropped.
+    last_drop: Mutex<Option<Instant>>,
     failure_log: Rate,
     guest_log: Rate,
     guest_log_cut: Rate,
@@ -68,11 +70,22 @@ impl ActorInfo {
             metrics,
             cpu_bound: CpuBound::default(),
             outgoing: Arc::new(Semaphore::new(OUTGOING_REQUESTS_MAX)),
+            last_drop: Mutex::default(),
             failure_log: Rate::default(),
             guest_log: Rate::default(),
             guest_log_cut: Rate::default(),
             logged_once: Mutex::default(),
         })
+    }
+
+    /// Notes that a message or a change for the actor was dropped.
+    pub fn note_dropped_events(&self) {
+        *self.last_drop.lock() = Some(Instant::now());
+    }
+
+    /// Whether a message or a change for the actor was dropped within `time`.
+    pub fn has_dropped_events_within(&self, time: std::time::Duration) -> bool {
+        self.last_drop.lock().is_some_and(|at| at.elapsed() <= time)
     }
 
     /// Whether another failure may be logged. The rate is limited so that a client cannot fill the log with failures.

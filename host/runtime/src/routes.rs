@@ -49,6 +49,32 @@ pub struct Route {
 }
 
 impl Route {
+    /// The route that `record` describes, without the state of its options.
+    ///
+    /// # Errors
+    /// A method or a header of the record is invalid.
+    pub fn of(record: &weft_compose::RouteRecord, target: Option<Callee>) -> Result<Self, String> {
+        let methods = record.methods.iter().map(|method| method.parse::<Method>());
+        let headers = record.headers.iter().map(|(name, value)| {
+            let name = name.parse::<HeaderName>().map_err(|error| error.to_string())?;
+            let value = value.parse::<HeaderValue>().map_err(|error| error.to_string())?;
+            Ok((name, value))
+        });
+        Ok(Self {
+            host: record.host.clone(),
+            path: record.path.clone(),
+            methods: methods
+                .collect::<Result<_, _>>()
+                .map_err(|error| error.to_string())?,
+            headers: headers.collect::<Result<_, String>>()?,
+            strip_prefix: record.strip_prefix,
+            exact: record.exact,
+            spin_headers: record.spin_headers,
+            target,
+            web: None,
+        })
+    }
+
     /// Whether the route matches `request`. `rest` is the part of the request's path after the route's path.
     fn matches(&self, rest: &str, request: &Request<impl Sized>) -> bool {
         (!self.exact || matches!(rest, "" | "/"))
@@ -110,6 +136,10 @@ pub struct Routes {
     any: PathTree,
     /// The actors that have a route with `push`.
     pushing: HashSet<ActorName>,
+    /// The same routes with their paths in lower case, if one of them has a guard.
+    in_lower_case: Option<Box<Routes>>,
+    /// Whether the path of a route has a capital letter.
+    has_capitals: bool,
 }
 
 /// The routes of one host at a path and below it. The tree has one level for each path segment.
@@ -165,7 +195,31 @@ impl PathTree {
 
 impl Routes {
     /// Creates a table of `routes`. If several routes have the same conditions, the first route is used.
-    pub fn new(mut routes: Vec<Route>) -> Self {
+    pub fn new(routes: Vec<Route>) -> Self {
+        let is_guarded = |route: &Route| {
+            route
+                .web
+                .as_ref()
+                .is_some_and(|web| web.record.options.is_guarded())
+        };
+        let in_lower_case = routes.iter().any(is_guarded).then(|| {
+            let mut routes = routes.clone();
+            // A guard wins if two paths differ only in their letter case.
+            routes.sort_by_key(|route| !is_guarded(route));
+            routes
+                .iter_mut()
+                .for_each(|route| route.path.make_ascii_lowercase());
+            Box::new(Self::index(routes))
+        });
+
+        Self {
+            in_lower_case,
+            has_capitals: routes.iter().any(|route| has_capitals(&route.path)),
+            ..Self::index(routes)
+        }
+    }
+
+    fn index(mut routes: Vec<Route>) -> Self {
         routes.sort_by_key(|route| {
             let has_methods = !route.methods.is_empty();
             let lists_head = route.methods.contains(&Method::HEAD);
@@ -192,7 +246,22 @@ impl Routes {
 
     /// The route of a request.
     pub fn find(&self, request: &Request<impl Sized>) -> Option<&Route> {
-        let path = &*normal_path(request.uri().path());
+        self.find_at(request.uri().path(), request)
+    }
+
+    /// Whether a framework that ignores letter case may take `path` for the path of a route with a guard.
+    pub fn may_differ_by_case(&self, path: &str) -> bool {
+        self.in_lower_case.is_some() && (self.has_capitals || has_capitals(path))
+    }
+
+    /// The route of a request if letter case is ignored. Returns `None` if no route has a guard.
+    pub fn find_ignoring_case(&self, request: &Request<impl Sized>) -> Option<&Route> {
+        let path = normal_path(request.uri().path()).to_ascii_lowercase();
+        self.in_lower_case.as_ref()?.find_at(&path, request)
+    }
+
+    fn find_at(&self, path: &str, request: &Request<impl Sized>) -> Option<&Route> {
+        let path = &*normal_path(path);
         if !self.exact.is_empty() || !self.wildcard.is_empty() {
             let host = paths::host(request.uri(), request.headers())
                 .unwrap_or_default()
@@ -227,6 +296,10 @@ impl Routes {
         })
         .flatten()
     }
+}
+
+fn has_capitals(path: &str) -> bool {
+    path.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
 #[cfg(test)]

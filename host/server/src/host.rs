@@ -278,9 +278,12 @@ impl Host {
             let is_withheld = progress.borrow().withheld.has_store_of(app);
             let deployed = match deployed {
                 // Exiting would turn a reboot into an outage.
-                Err(DeployError::Abandoned { ref provider, .. })
-                    if deployer.report_outdated_manifest(provider).await? =>
-                {
+                Err(
+                    ref error @ (DeployError::Abandoned { .. }
+                    | DeployError::LeavesData(_)
+                    | DeployError::Faults(_)
+                    | DeployError::Refused(_)),
+                ) if !is_withheld && deployer.report_refused_manifest(app, error).await? => {
                     continue;
                 }
                 Err(error) if is_withheld => {

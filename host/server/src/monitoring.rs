@@ -430,6 +430,7 @@ impl Monitoring {
             export_errors: self.exports.errors(),
             reached_connection_limit: self.status.ingress.reached_limit(),
             late_jobs_s: late_jobs_s(&self.deployer.invoker.state.load()),
+            actors_with_dropped_events: actors_with_dropped_events(&self.deployer.invoker.state.load()),
             trends: self.minutes.lock().trends(),
             nats: self.nats_facts(),
         }
@@ -469,4 +470,12 @@ fn late_jobs_s(state: &Snapshot) -> BTreeMap<String, u64> {
         (counts.oldest > LATE_JOB).then(|| (name.actor.to_string(), counts.oldest.as_secs()))
     });
     late.collect()
+}
+
+fn actors_with_dropped_events(state: &Snapshot) -> Vec<String> {
+    const RECENT: Duration = Duration::from_mins(15);
+
+    let all = state.actors().iter().map(|state| &state.actor.info);
+    let affected = all.filter(|info| info.has_dropped_events_within(RECENT));
+    affected.map(|info| info.name.to_string()).collect()
 }

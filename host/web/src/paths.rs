@@ -68,9 +68,9 @@ pub fn location(to: &str, rest: &str, query: Option<&str>) -> String {
 }
 
 /// The other ways in which web frameworks read `path`. Some resolve `.` and `..` and take a backslash for a slash. Some also
-/// decode `%2F` and join repeated slashes. The list is empty for an ordinary path.
+/// decode `%2F` and join repeated slashes, or ignore what follows a semicolon. The list is empty for an ordinary path.
 pub fn other_readings(path: &str) -> Vec<String> {
-    if !path.contains(['%', '\\']) && !path.contains("/.") && !path.contains("//") {
+    if !path.contains(['%', '\\', ';']) && !path.contains("/.") && !path.contains("//") {
         return Vec::new();
     }
     // Characters that a URI cannot contain stay escaped.
@@ -96,6 +96,10 @@ pub fn other_readings(path: &str) -> Vec<String> {
             }
             readings.push(format!("/{}", segments.join("/")));
         }
+    }
+    if let Some((start, _)) = path.split_once(';') {
+        let segments = path.split('/').filter_map(|segment| segment.split(';').next());
+        readings.extend([start.to_owned(), Vec::from_iter(segments).join("/")]);
     }
     readings.dedup();
     readings

@@ -84,6 +84,16 @@ impl Host {
         // Use the text format, because errors quote the log.
         command.env("WEFT_LOG_FORMAT", "text");
 
+        // A deploy seals the passwords of its manifest, so the hosts beside each other share a root key.
+        if command.get_envs().all(|(name, _)| name != "WEFT_ROOT_KEY_FILE") {
+            let key = data.with_file_name("hosts.key");
+            std::fs::create_dir_all(key.with_file_name(""))?;
+            if !key.exists() {
+                weft_secrets::Keyring::add(&key)?;
+            }
+            command.env("WEFT_ROOT_KEY_FILE", key);
+        }
+
         let log = HostLog::File(data.with_extension("log"));
         let running = weft_servers::Host::start(&mut command, data, log, START_LIMIT);
         let running = running.with_context(|| format!("failed to start {name}"))?;

@@ -26,7 +26,7 @@ impl Postgres {
     /// The superuser of the server.
     pub const USER: &str = "weft";
     /// That user's password.
-    pub const PASSWORD: &str = "secret";
+    pub const PASSWORD: &str = "only-a-test";
 
     /// Starts a server.
     pub fn start() -> Self {

@@ -91,8 +91,19 @@ export class Session {
     for (const local of this.#locals.values()) this.#transaction.execute(local);
   }
 
-  #change({ name, local }: Change): void {
+  /** Whether the server gives statements another time zone than UTC. SQLite has no other. */
+  #hasOtherZone(): boolean {
+    try {
+      return !/^(etc\/)?(utc|gmt)$/i.test(String(this.database.table("SHOW TimeZone").rows[0][0]));
+    } catch (error) {
+      if (/syntax/i.test(String(error))) return false;
+      throw error;
+    }
+  }
+
+  #change({ name, local, isUtc }: Change): void {
     const mayDiffer = this.#locals.has(name) || (name === "timezone" && !!this.#transaction);
+    if (isUtc && (mayDiffer || this.#hasOtherZone())) local = "SET LOCAL TIME ZONE 'UTC'";
     // The server checks the value now. A default for transactions does not affect the open transaction.
     const now = local ?? (mayDiffer && `SET LOCAL ${name} TO DEFAULT`);
     if (now && !name.startsWith("default_")) {

@@ -24,6 +24,8 @@ const CHARACTERISTICS = /^SET\s+SESSION\s+CHARACTERISTICS\s+AS\s+(TRANSACTION\s[
 export interface Change {
   name: string;
   local?: string;
+  /** Whether the client asks for UTC, which most sessions have anyway. */
+  isUtc?: boolean;
 }
 
 /** Returns `undefined` unless the statement is a harmless `SET` or `RESET` for the session. */
@@ -43,7 +45,7 @@ export function changeOf({ text, tokens, verb }: Statement): Change | undefined 
 
   const [, zone, names, word = "", value] = SET.exec(text) ?? [];
   const name = zone ? "timezone" : names ? "client_encoding" : word.toLowerCase();
-  if (FIXED[name]?.test(value)) return { name };
+  if (FIXED[name]?.test(value)) return { name, isUtc: name === "timezone" && !/default|local/i.test(value) };
   if (!REPEATED.includes(name)) return undefined;
   return { name, local: `SET LOCAL ${zone ?? `${name.replace("default_", "")} =`} ${value}` };
 }

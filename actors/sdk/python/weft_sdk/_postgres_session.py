@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from . import config, sql
 from ._host import T
 from ._postgres_errors import InterfaceError, NotSupportedError, OperationalError, converted, lookup
-from ._postgres_settings import change_of
+from ._postgres_settings import UTC, change_of
 from ._postgres_statements import Statement
 from ._postgres_values import Parsers
 from .errors import StoreError
@@ -140,9 +140,22 @@ class Session:
     def _execute(self, text: str, params: Any = ()) -> int:
         return self._call(lambda on: on.execute(text, params))
 
+    def _has_other_zone(self) -> bool:
+        """Whether the server gives statements another time zone than UTC. SQLite has no other."""
+        try:
+            (row,) = self._database.query("SHOW TimeZone")
+        except Exception as error:
+            if "syntax" in str(error).lower():
+                return False
+            raise
+        return str(row["TimeZone"]).lower().removeprefix("etc/") not in ("utc", "gmt")
+
     def _change(self, name: str, local: str | None) -> None:
         """Remembers a setting. `local` makes it for one transaction, unless the setting has its default."""
         may_differ = name in self._locals or name == "timezone" and self.is_in_transaction
+        # Most sessions have UTC anyway, and then their statements need no transaction.
+        if local == UTC and not may_differ and not self._translated(self._has_other_zone):
+            local = None
         # The server checks the value now. A default for transactions does not affect the open transaction.
         if (local or may_differ) and not name.startswith("default_"):
             self._begin_implicitly()

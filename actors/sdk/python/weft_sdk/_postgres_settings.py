@@ -17,6 +17,7 @@ _FIXED = {
     "standard_conforming_strings": "on|true",
     "timezone": r"utc|etc/utc|gmt|default|local|(interval ')?\+00:00(' hour to minute)?",
 }
+UTC = "SET LOCAL TIME ZONE 'UTC'"
 _SET = re.compile(
     r"SET\s+(?:SESSION\s+)?(?:(TIME\s+ZONE)|(NAMES\b|\w+(?=\s*(?:=|TO\b)))\s*(?:=|TO\b)?)\s*(.+)",
     re.IGNORECASE | re.DOTALL,
@@ -45,5 +46,5 @@ def change_of(statement: Statement) -> tuple[str, str | None] | None:
     zone, word, value = found.groups()
     name = "timezone" if zone else "client_encoding" if word.lower() == "names" else word.lower()
     if name in _FIXED and re.fullmatch(f"'?({_FIXED[name]})'?", value, re.IGNORECASE):
-        return name, None
+        return name, UTC if name == "timezone" and value.lower() not in ("default", "local") else None
     return (name, f"SET LOCAL {zone or name.removeprefix('default_') + ' ='} {value}") if name in _REPEATED else None

@@ -20,8 +20,10 @@ pub const HISTORY_TABLE: &str = "weft_migrations";
 /// The placeholder that is stored as the digest of a file that has started but not finished.
 const INCOMPLETE: &str = "incomplete";
 
+/// The name of the row that has an app's name instead of a digest. No file has such a name.
+const OWNER: &str = "/app";
 /// The remedy if two apps migrate one schema of Postgres.
-const OWN_SCHEMA: &str = "give this app a schema of its own: run `CREATE SCHEMA NAME AUTHORIZATION USER`, and add \
+pub const OWN_SCHEMA: &str = "give this app a schema of its own: run `CREATE SCHEMA NAME AUTHORIZATION USER`, and add \
     `options=-csearch_path%3DNAME` to the parameters of its `url`";
 
 const CREATE_HISTORY: &str = "CREATE TABLE IF NOT EXISTS weft_migrations \
@@ -90,6 +92,13 @@ pub enum MigrationError {
          {OWN_SCHEMA}. Otherwise, make the provider's user the owner of that table"
     )]
     ForeignHistory,
+    /// The tables were not made by Weft's migrations, so it is unknown which files have run.
+    #[error(
+        "the database has tables but no history of Weft's migrations, so another tool may have run these files already. If it has \
+         run all of them, run `weft deploy --skipped-migrations record` once, on a host that was started without this manifest if \
+         necessary. If they are all new, or are safe to repeat, use `--skipped-migrations run` instead. If only some are new, record the others first, and add the new files afterwards"
+    )]
+    NoHistory,
     /// A file has run under another name.
     #[error("the migration {0} has already run as {1}: rename the file back to that name")]
     Renamed(String, String),
@@ -118,6 +127,10 @@ pub struct History {
     /// Whether a version up to 0.2 may have deployed this database.
     is_of_earlier_version: bool,
     has_table: bool,
+    /// The app whose files these are, if that was recorded.
+    owner: Option<String>,
+    /// Whether the database has tables although no file has run. Only [`Self::read_with_tables`] finds that out.
+    lacks_origin: bool,
 }
 
 /// The decision for each migration file of a deploy.
@@ -131,20 +144,78 @@ pub struct Plan<'m> {
     pub misread: Vec<&'m Migration>,
 }
 
-/// Returns whether a database has any table or view of the app. Weft's own tables do not count.
+/// Returns whether a database has any table or view of the app. Weft's own tables and those of extensions do not count.
 ///
 /// # Errors
 /// If the database does not answer.
 pub async fn has_tables(database: &dyn Sql) -> Result<bool, SqlError> {
     const OF_SQLITE: &str = "SELECT tbl_name FROM sqlite_schema WHERE substr(tbl_name, 1, 7) <> 'sqlite_'";
-    const OF_POSTGRES: &str =
-        "SELECT CAST(tablename AS TEXT) FROM pg_catalog.pg_tables WHERE schemaname = current_schema()";
+    const OF_POSTGRES: &str = "SELECT CAST(tablename AS TEXT) FROM pg_catalog.pg_tables WHERE schemaname = current_schema() \
+        AND tablename NOT IN (SELECT c.relname FROM pg_catalog.pg_class c JOIN pg_catalog.pg_depend d ON d.objid = c.oid \
+        AND d.classid = CAST('pg_catalog.pg_class' AS regclass) AND d.deptype = 'e')";
     let tables = match database.query(OF_SQLITE, Vec::new(), None).await {
         Err(SqlError::Syntax { .. }) => database.query(OF_POSTGRES, Vec::new(), None).await,
         read => read,
     };
     let is_own = |name: &SqlValue| matches!(name, SqlValue::Text(name) if name == HISTORY_TABLE || is_table_of_jobs(name));
     Ok(!tables?.rows.iter().flatten().all(is_own))
+}
+
+/// Returns whether a database may have rows of the app, including its jobs. On Postgres, that is judged by the size of the tables in
+/// all schemas, because a policy can hide rows from a query.
+///
+/// # Errors
+/// If the database does not answer, or is neither SQLite nor Postgres.
+pub async fn may_have_rows(database: &dyn Sql) -> Result<bool, SqlError> {
+    const OF_SQLITE: &str =
+        "SELECT name FROM sqlite_schema WHERE type = 'table' AND substr(name, 1, 7) <> 'sqlite_'";
+    const OF_POSTGRES: &str = "SELECT CAST(c.relname AS TEXT) FROM pg_catalog.pg_class c \
+        JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
+        WHERE c.relkind = 'r' AND n.nspname !~ '^(pg_|information_schema$)' AND pg_catalog.has_table_privilege(c.oid, 'SELECT') \
+        AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend WHERE objid = c.oid AND deptype = 'e') AND pg_catalog.pg_relation_size(c.oid) > 0";
+
+    let names = |rows: super::Rows| {
+        rows.rows.into_iter().flatten().filter_map(|name| match name {
+            SqlValue::Text(name) if name != HISTORY_TABLE => Some(name),
+            _ => None,
+        })
+    };
+    let tables = match database.query(OF_SQLITE, Vec::new(), None).await {
+        Err(SqlError::Syntax { .. }) => {
+            return Ok(names(database.query(OF_POSTGRES, Vec::new(), None).await?)
+                .next()
+                .is_some());
+        }
+        read => read?,
+    };
+
+    for table in names(tables) {
+        let first = format!("SELECT 1 FROM \"{}\" LIMIT 1", table.replace('"', "\"\""));
+        if !database.query(&first, Vec::new(), None).await?.rows.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The statement that adds a row to the history.
+fn insertion(name: &str, digest: &str) -> String {
+    format!(
+        "INSERT INTO weft_migrations VALUES ('{name}', '{digest}', replace(CAST(CURRENT_TIMESTAMP AS TEXT), ' ', 'T'))"
+    )
+}
+
+/// A script that runs `before`, and adds `rows` to the history.
+fn bookkeeping<'a>(before: String, rows: impl IntoIterator<Item = (&'a str, &'a str)>) -> Script {
+    Script {
+        before,
+        body: rows
+            .into_iter()
+            .map(|(name, digest)| insertion(name, digest) + ";\n")
+            .collect(),
+        after: "SELECT 1".to_owned(),
+        is_atomic: true,
+    }
 }
 
 impl History {
@@ -170,6 +241,10 @@ impl History {
         };
         for row in rows {
             if let Ok([SqlValue::Text(name), SqlValue::Text(digest), at]) = <[SqlValue; 3]>::try_from(row) {
+                if name == OWNER {
+                    history.owner = Some(digest);
+                    continue;
+                }
                 history.is_of_earlier_version |= !matches!(at, SqlValue::Text(at) if at.contains('T'));
                 history.digests.insert(name, digest);
             }
@@ -177,17 +252,69 @@ impl History {
         Ok(history)
     }
 
-    /// Like [`Self::read`], for the database of a provider that is deployed. If it contains tables but no history, an earlier
-    /// version may have skipped all files, and the tables were then created in another way.
+    /// Like [`Self::read`], but also finds out whether the database has tables that its history does not explain.
     ///
     /// # Errors
     /// If the database does not answer.
-    pub async fn read_deployed(database: &dyn Sql) -> Result<Self, SqlError> {
+    pub async fn read_with_tables(database: &dyn Sql) -> Result<Self, SqlError> {
         let mut history = Self::read(database).await?;
         if history.digests.is_empty() {
-            history.is_of_earlier_version = has_tables(database).await?;
+            history.lacks_origin = has_tables(database).await?;
         }
         Ok(history)
+    }
+
+    /// Whether the database has tables, although no file has run in it. An operator must then say whether the files are new.
+    pub fn lacks_origin(&self) -> bool {
+        self.lacks_origin
+    }
+
+    /// The app whose files have run, if the history names it.
+    pub fn owner(&self) -> Option<&str> {
+        self.owner.as_deref()
+    }
+
+    /// Names `app` as the owner of a history that exists.
+    ///
+    /// # Errors
+    /// If the database does not answer.
+    pub async fn claim(database: &dyn Sql, app: &str, deadline: Instant) -> Result<(), SqlError> {
+        let history = Self::read(database).await?;
+        if !history.has_table || history.owner() == Some(app) {
+            return Ok(());
+        }
+
+        let forget = format!("DELETE FROM weft_migrations WHERE name = '{OWNER}'");
+        database
+            .run_script(bookkeeping(forget, [(OWNER, app)]), deadline)
+            .await
+    }
+
+    /// Begins the history of a database with all `files`, without running them. A part of them would let the rest run later, so
+    /// this is one transaction.
+    ///
+    /// # Errors
+    /// [`MigrationError`].
+    pub async fn begin_with(
+        &self,
+        database: &dyn Sql,
+        files: &[&Migration],
+        deadline: Instant,
+    ) -> Result<(), MigrationError> {
+        files.iter().try_for_each(|file| file.check_name())?;
+
+        let create = if self.has_table {
+            "SELECT 1"
+        } else {
+            CREATE_HISTORY
+        };
+        let rows = files
+            .iter()
+            .map(|file| (file.name.as_str(), file.digest.as_str()));
+        let recorded = database
+            .run_script(bookkeeping(create.to_owned(), rows), deadline)
+            .await;
+        recorded.map_err(|error| MigrationError::Failed("recording the files".to_owned(), error))
     }
 
     /// The names of the files that have run.
@@ -240,6 +367,15 @@ impl Migration {
         !self.sql.lines().any(|line| NO_TRANSACTION.contains(&line.trim()))
     }
 
+    /// Checks that the name and the digest can stand in a string literal.
+    fn check_name(&self) -> Result<(), MigrationError> {
+        let mut letters = self.name.chars().chain(self.digest.chars());
+        if letters.any(|c| c.is_control() || "'\\".contains(c)) {
+            return Err(MigrationError::Name(self.name.clone()));
+        }
+        Ok(())
+    }
+
     /// Records that the file has run, without running it.
     ///
     /// # Errors
@@ -268,21 +404,13 @@ impl Migration {
         let Self {
             name, digest, sql, ..
         } = self;
-        if name
-            .chars()
-            .chain(digest.chars())
-            .any(|c| c.is_control() || "'\\".contains(c))
-        {
-            return Err(MigrationError::Name(name.clone()));
-        }
+        self.check_name()?;
 
         // Postgres would create a second table if a file has added a schema to the start of the search path.
         let has_table = History::read(database).await?.has_table;
         let create = if has_table { "" } else { CREATE_HISTORY };
         let script = Script {
-            before: format!(
-                "{create} INSERT INTO weft_migrations VALUES ('{name}', '{INCOMPLETE}', replace(CAST(CURRENT_TIMESTAMP AS TEXT), ' ', 'T'))"
-            ),
+            before: format!("{create} {}", insertion(name, INCOMPLETE)),
             body: sql.clone(),
             after: format!("UPDATE weft_migrations SET digest = '{digest}' WHERE name = '{name}'"),
             is_atomic: self.is_atomic(),

@@ -46,7 +46,11 @@ impl SentBegin {
             commands += &session.pool_settings.assertion();
         }
         if session.is_pooled {
-            commands = pooler::with_settings(&commands, deadline.saturating_duration_since(Instant::now()));
+            commands = pooler::with_settings(
+                &commands,
+                deadline.saturating_duration_since(Instant::now()),
+                session.canceller.zone(),
+            );
         }
         let answers = Box::pin(session.client.simple_query_raw(&commands).await?);
         Ok(Self {

@@ -57,6 +57,7 @@ impl Session {
             // a blob still goes into a column of bytes.
             let has_blob = || step.params.iter().any(|param| matches!(param, SqlValue::Blob(_)));
             let is_valid = !(self.is_pooled && (self.needs_reset || has_blob()));
+            self.statements.forget_if_rounding(step.text, step.params);
             let kept = self.statements.get(step.text, self.canceller.schema_changes());
             let prepared = match kept.filter(|kept| is_valid && kept.check(step.params).is_ok()) {
                 Some(kept) => kept.clone(),

@@ -54,7 +54,7 @@ async fn timeouts_of_the_server_cover_the_deadline_of_the_caller() {
         assert_eq!(found.rows, [[SqlValue::Integer(300_000)]]);
 
         // The connection is reset after such a statement.
-        run(&database, "SELECT pg_advisory_lock(1)::text").await;
+        run(&database, "SELECT (1::bigint).pg_advisory_lock::text").await;
     }
 }
 

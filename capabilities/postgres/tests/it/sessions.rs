@@ -116,7 +116,7 @@ async fn session_state_never_reaches_the_next_user_of_a_connection() {
         "SELECT leave()",
         "INSERT INTO orders SELECT WHERE leave() = 2",
         // The locks of a failed statement stay, too.
-        "SELECT pg_advisory_lock(7)::text, 1 / (random() * 0)::int",
+        "SELECT (7::bigint).pg_advisory_lock::text, 1 / (random() * 0)::int",
     ] {
         // A refused statement leaves nothing, either.
         let first = database.query(statement, Vec::new(), None).await;

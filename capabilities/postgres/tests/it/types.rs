@@ -373,7 +373,10 @@ async fn the_time_zone_of_other_clients_is_found_unless_it_equals_utc() {
         let script = format!("ALTER DATABASE weft SET timezone = '{zone}'");
         run_as_other_client(&server, &script).await;
 
-        let found = PostgresOptions::new(server.url()).other_time_zone().await;
+        let found = PostgresOptions::new(server.url())
+            .other_time_zone()
+            .await
+            .map(|zone| zone.name);
         assert_eq!(found.as_deref(), is_other.then_some(zone));
     }
     assert_eq!(

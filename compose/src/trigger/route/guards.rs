@@ -265,7 +265,7 @@ pub(super) static JWT: Object = Object {
         ),
         optional(
             "audience",
-            "Accepted value of the claim `aud`, or a list of values. Default: only tokens without `aud` are accepted.",
+            "Accepted value of the claim `aud`, or a list of values. Without this key, only tokens without `aud` are accepted, and `claims` is required.",
             TEXTS,
         ),
         optional(

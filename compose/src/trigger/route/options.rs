@@ -23,6 +23,8 @@ pub(super) const TEXT_LEN_MAX: usize = 1_024;
 pub(super) const REDIRECT_STATUSES: RangeInclusive<u64> = 301..=308;
 /// Browsers do not remember this redirect, so a rollback takes effect for everyone.
 const REDIRECT_STATUS_DEFAULT: u16 = 302;
+/// The value of `jwt` by which a route says that it is public on purpose.
+const NO_JWT: &str = "none";
 
 /// The fallback of a route is not among its static files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +59,9 @@ pub struct RouteOptions {
     /// The tokens that requests must carry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<Jwt>,
+    /// Whether the manifest says `jwt: none`, which lets a deploy open paths that have needed a token.
+    #[serde(skip)]
+    pub is_public: bool,
     /// The limits on held connections, if the actor may ask the host to hold them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub push: Option<Push>,
@@ -319,6 +324,9 @@ impl RouteOptions {
     /// Reads the options among the `fields` of the route at `node`.
     pub(super) fn read(reader: &mut Reader, node: &Node, fields: &Fields<'_>) -> Self {
         check_combination(reader, node, fields);
+
+        let jwt = fields.get("jwt");
+        let is_public = jwt.is_some_and(|entry| entry.node.text() == Some(NO_JWT));
         let options = Self {
             files: fields
                 .get("files")
@@ -332,14 +340,17 @@ impl RouteOptions {
             rate_limit: fields
                 .get("rateLimit")
                 .and_then(|entry| RateLimit::read(reader, entry)),
-            jwt: fields.get("jwt").and_then(|entry| Jwt::read(reader, entry)),
+            jwt: jwt
+                .filter(|_| !is_public)
+                .and_then(|entry| Jwt::read(reader, entry)),
+            is_public,
             push: fields.get("push").and_then(|entry| Push::read(reader, entry)),
         };
         if let Some(RateLimit {
             by: LimitKey::Claim(_),
             ..
         }) = options.rate_limit
-            && let (Some(entry), None) = (fields.get("rateLimit"), fields.get("jwt"))
+            && let (Some(entry), None) = (fields.get("rateLimit"), jwt.filter(|_| !is_public))
         {
             let text = "a rate limit by a claim needs verified tokens: add `jwt` to this route, or count by `address`";
             reader
@@ -381,6 +392,9 @@ impl RouteOptions {
             self.rate_limit.iter().flat_map(|limit| limit.write().0),
         );
         keys.map("jwt", self.jwt.iter().flat_map(|jwt| jwt.write().0));
+        if self.is_public {
+            keys.text("jwt", NO_JWT);
+        }
 
         match self.push {
             Some(push) if push != Push::default() => keys.map("push", push.write().0),

@@ -24,8 +24,23 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
         .chain(moves)
         .chain(schedules)
         .chain(dead.map(of_dead_message))
+        .chain(of_dropped_events(evidence))
         .chain(of_late_jobs(evidence))
         .collect()
+}
+
+fn of_dropped_events(evidence: &Evidence) -> impl Iterator<Item = LatticeProblem> {
+    let hosts = evidence.diagnostics.hosts.iter();
+    let actors = BTreeSet::from_iter(hosts.flat_map(|facts| &facts.actors_with_dropped_events));
+
+    actors.into_iter().map(|actor| LatticeProblem {
+        title: format!("{} has missed messages or changes", short(actor)),
+        reason: "in the last 15 minutes, a host has dropped messages or changes of keys that the actor did not take in time".to_owned(),
+        remedy: Some(
+            "raise the actor's `concurrency`, or use jobs or a provider on JetStream, which store what is waiting".to_owned(),
+        ),
+        ..LatticeProblem::in_app(ProblemKind::Messages, "dropped events of", actor)
+    })
 }
 
 fn of_late_jobs(evidence: &Evidence) -> impl Iterator<Item = LatticeProblem> {

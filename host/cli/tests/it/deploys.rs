@@ -3,7 +3,9 @@
 mod artifacts;
 mod bare;
 mod control_plane;
+mod dangers;
 mod files;
+mod left_data;
 mod patches;
 mod pipelines;
 mod refused;

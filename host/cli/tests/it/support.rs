@@ -238,6 +238,9 @@ impl Weft {
         let mut command = command();
         command.args(["host", "--nats", nats, "--name", name]).args(args);
         command.envs(env.iter().copied());
+        if !args.contains(&"--root-key") && env.iter().all(|(name, _)| *name != WITHOUT_ROOT_KEY.0) {
+            give_root_key(data.path());
+        }
         Self::spawn(command, data)
     }
 
@@ -714,4 +717,29 @@ pub(crate) fn snapshot_of_folder(folder: &Path) -> Arc<TempDir> {
     std::fs::remove_file(&host_id).unwrap();
     std::fs::hard_link(folder.join("host-id"), host_id).unwrap();
     copy
+}
+
+/// A variable for [`Weft::host_with`], with which the host gets no root key.
+pub(crate) const WITHOUT_ROOT_KEY: (&str, &str) = ("TEST_WITHOUT_ROOT_KEY", "1");
+
+/// Gives a data folder the root key that all hosts of this process share, because a deploy seals the passwords of its manifest.
+fn give_root_key(data: &Path) {
+    use std::io::Write as _;
+    use std::os::unix::fs::OpenOptionsExt as _;
+
+    static KEY: std::sync::LazyLock<Vec<u8>> = std::sync::LazyLock::new(|| {
+        let folder = tempfile::tempdir().unwrap();
+        let file = weft_folder::root_key(folder.path());
+        weft_secrets::Keyring::add(&file).unwrap();
+        std::fs::read(file).unwrap()
+    });
+
+    let created = std::fs::File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(weft_folder::root_key(data));
+    if let Ok(mut file) = created {
+        file.write_all(&KEY).unwrap();
+    }
 }

@@ -35,6 +35,7 @@ pub struct Context {
     /// Counts the start-ups that a check runs.
     pub(super) metrics: HostMetrics,
     pub(super) purpose: Purpose,
+    pub(super) allows_jwks_without_tls: bool,
 }
 
 /// The control store, without the means to change it.

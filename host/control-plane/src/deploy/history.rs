@@ -1,18 +1,19 @@
 //! Earlier revisions of apps, retained before they are replaced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use weft_compose::deploy::{Change, CurrentApp, Stored, retain};
+use weft_compose::deploy::{Change, CurrentApp, retain};
 use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
-use weft_compose::manifest::Provider;
-use weft_compose::migration::BackendConfig;
-use weft_compose::record::AbandonedStore;
+use weft_compose::manifest::{Provider, parse_retained};
+
 use weft_compose::revision::{REVISIONS_MAX, RevisionRecord, manifest_of};
-use weft_compose::{AppName, AppRecord, FaultKind, Manifest, ProviderName, parse};
+use weft_compose::{AppName, AppRecord, FaultKind, Manifest, ProviderName};
 use weft_lattice::control::{CommitError, Entry};
 
+use super::places::Settings;
 use super::{Context, DeployError, Deployer, read_all, transaction};
+use crate::desired::Desired;
 
 /// A revision that can be deployed again.
 pub struct Retained {
@@ -23,7 +24,7 @@ pub struct Retained {
     /// See [`super::DeployOptions::digest`].
     pub digest: String,
     /// The providers that keep their current store instead of the store that the revision had.
-    pub kept_stores: Vec<ProviderName>,
+    pub kept_stores: BTreeSet<ProviderName>,
 }
 
 impl Deployer {
@@ -73,6 +74,8 @@ impl Deployer {
 
     /// Forgets the replaced revisions of an app that was deleted.
     pub(super) async fn forget(&self, app: &AppName, by: &str) -> Result<(), DeployError> {
+        self.progress().reported.lock().warnings.remove(app);
+
         let (known, _) = read_all(&*self.control, &[&key::revisions_of(app)]).await?;
         let callers = self.control.get(&super::review::callers_key(app)).await?;
         let change = Change {
@@ -103,8 +106,8 @@ impl Deployer {
         }
     }
 
-    /// The revision that a rollback deploys: `revision`, or by default the previous revision. A provider whose data was
-    /// copied since then keeps its current store.
+    /// The revision that a rollback deploys: `revision`, or by default the previous revision. Its actors keep
+    /// the stores that they use now.
     ///
     /// # Errors
     /// If it is not retained.
@@ -114,31 +117,62 @@ impl Deployer {
         revision: Option<u64>,
     ) -> Result<Retained, DeployError> {
         let mut retained = retained(&self.context, app, revision).await?;
-        let deployed = |current: &CurrentApp, _: &_| Ok(current.manifest().zip(current.app.clone()));
-        let (Some((current, Stored { record, .. })), _) = self.context.planned(app, deployed).await? else {
+        let deployed = |current: &CurrentApp, _: &_| Ok(current.manifest());
+        let (Some(current), _) = self.context.planned(app, deployed).await? else {
             return Ok(retained);
         };
+        let desired = self.desired().await?;
 
-        for (short, earlier) in &mut retained.manifest.providers {
-            let wanted = earlier.record();
-            let was_left = |left: &AbandonedStore| {
-                let is_earlier = left.provider == wanted.name && retained.revision < left.revision;
-                left.is_named_by(&wanted) || is_earlier && left.returned_from.is_none()
-            };
-            // A copy by Weft 0.4 or earlier is known only by `copied`.
-            if (record.abandoned.iter().any(was_left) || record.copied.contains(&wanted.name))
-                && let Some(now) = current.providers.get(short)
-                && earlier.capability == now.capability
-                && !BackendConfig::of(&wanted).has_same_data(&BackendConfig::of(&now.record()))
-            {
-                retained.kept_stores.push(wanted.name);
-                *earlier = Provider {
-                    allow_from: std::mem::take(&mut earlier.allow_from),
-                    ..now.clone()
-                };
-            }
-        }
+        retained.kept_stores = weft_compose::deploy::keep_links_to_stores(&mut retained.manifest, |actor| {
+            desired.links_of(actor)
+        });
+        retained.keep_providers(&self.context, &current, &desired).await;
         Ok(retained)
+    }
+}
+
+impl Retained {
+    /// Gives each provider the store that it has in the `current` revision, and adds the providers that kept links need.
+    async fn keep_providers(&mut self, context: &Context, current: &Manifest, desired: &Desired) {
+        for (short, now) in current
+            .providers
+            .iter()
+            .filter(|(_, now)| now.capability.is_store())
+        {
+            let name = &now.name.value;
+            let is_kept = match self.manifest.providers.get(short) {
+                Some(earlier) if earlier.capability == now.capability => {
+                    let [earlier, now] = [earlier, now].map(Provider::record);
+                    let [earlier, now] = [&earlier, &now].map(|record| Settings {
+                        record,
+                        secrets: desired,
+                    });
+                    !earlier.has_place_of(context, now).await
+                }
+                Some(_) => false,
+                None => self.kept_stores.contains(name),
+            };
+            if !is_kept {
+                continue;
+            }
+
+            let mut kept = now.clone();
+            if let Some(earlier) = self.manifest.providers.get(short) {
+                kept.allow_from.clone_from(&earlier.allow_from);
+            }
+            let target = now
+                .backup
+                .as_ref()
+                .and_then(|backup| current.providers.get_key_value(backup.value.to.name()));
+            if let Some((short, target)) = target {
+                self.manifest
+                    .providers
+                    .entry(short.clone())
+                    .or_insert_with(|| target.clone());
+            }
+            self.manifest.providers.insert(short.clone(), kept);
+            self.kept_stores.insert(name.clone());
+        }
     }
 }
 
@@ -190,8 +224,8 @@ async fn retained(context: &Context, app: &AppName, revision: Option<u64>) -> Re
     let text = manifest_of(parts).ok_or_else(|| missing(&format!("complete copy of revision {wanted}")))?;
     Ok(Retained {
         revision: wanted,
-        kept_stores: Vec::new(),
-        manifest: parse("the retained manifest", &text).map_err(DeployError::Faults)?,
+        kept_stores: BTreeSet::new(),
+        manifest: parse_retained("the retained manifest", &text).map_err(DeployError::Faults)?,
         digest: parts.first().map(|part| part.digest.clone()).unwrap_or_default(),
     })
 }

@@ -1,5 +1,8 @@
 //! Links that are changed at run time.
 
+use weft_checks::components::{
+    check_custom, check_import, is_selected_by_host, no_http_handler, unselectable_link,
+};
 use weft_compose::LinkTarget;
 use weft_compose::deploy::{self, Change, CurrentApp};
 use weft_compose::encoding::decode;
@@ -8,7 +11,6 @@ use weft_compose::{ActorName, AppName, FaultKind, LinkKey, key};
 use weft_engine::component::description::{Description, Interface};
 use weft_runtime::link::check::Exporter;
 
-use super::check::{check_custom, check_import, is_selected_by_host, no_http_handler, unselectable_link};
 use super::review::{Proposal, Revision};
 use super::{Context, DeployError, Deployed, Deployer, review, surroundings};
 use crate::desired::Desired;

@@ -58,14 +58,21 @@ pub struct DeployOptions {
     pub paused: bool,
     /// Whether to make a change that `protectCallers` would refuse.
     pub break_callers: bool,
-    /// Whether a provider may return to a store that a copy has left.
+    /// Whether actors may lose sight of data that they reach now.
     pub no_copy: bool,
     /// The schema migrations that the manifest names.
     pub migrations: SchemaFiles,
-    /// How to handle schema migrations that an earlier version skipped.
+    /// How to handle schema migrations that may have run without a record.
     pub skipped_migrations: Option<SkippedFiles>,
     /// For a dry run: the providers whose data will be copied before the deploy.
     pub copied: BTreeSet<ProviderName>,
+}
+
+impl DeployOptions {
+    /// Whether the manifest is a retained one.
+    pub(super) fn is_rollback(&self) -> bool {
+        self.digest.is_some()
+    }
 }
 
 /// Returns the index of the app's last change. Every change to any of the app's records also rewrites the app record.
@@ -163,6 +170,9 @@ pub enum DeployError {
         /// The backend of the abandoned store.
         backend: String,
     },
+    /// An actor would no longer reach its data.
+    #[error("{0}")]
+    LeavesData(String),
     /// The app has no such revision.
     #[error("{app} has no {revision}: `weft history {app}` lists its revisions")]
     NoRevision {

@@ -11,17 +11,20 @@ use std::time::{Duration, Instant};
 
 use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles, ops};
 use weft_capabilities::sql::jobs::JobsTable;
-use weft_capabilities::sql::schema::{History, Migration, MigrationError, has_tables};
+use weft_capabilities::sql::schema::{History, Migration, MigrationError, OWN_SCHEMA, has_tables};
 use weft_capabilities::{Sql, SqlError, error_chain};
 use weft_compose::encoding::VERSION;
 use weft_compose::migration::Step;
-use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord};
+use weft_compose::{AppName, Capability, HostName, ProviderName, ProviderRecord};
 use weft_engine::digest::Digest;
 use weft_lattice::control::Transaction;
 use weft_observability::step;
 use weft_observability::trace::step::{fail, traced_as};
 use weft_providers::{Backend, LatticeContext, Provider, SecretValues, data_path};
 
+use super::completion::with_secrets;
+use super::places::Settings;
+use super::stages::Request;
 use super::{Context, DeployError, DeployOptions, Deployer};
 use crate::desired::Desired;
 use crate::events::with_event;
@@ -81,11 +84,16 @@ impl Deployer {
     /// Runs the files that have not run yet.
     pub(super) async fn migrate_schemas(
         &self,
-        manifest: &Manifest,
+        request: &Request<'_>,
         homes: &BTreeMap<String, HostName>,
         options: &DeployOptions,
-        by: &str,
     ) -> Result<Migrated, DeployError> {
+        let Request {
+            declared: manifest,
+            secrets,
+            by,
+            ..
+        } = *request;
         let mut migrated = Migrated::default();
         for (short, provider) in manifest
             .providers
@@ -103,7 +111,7 @@ impl Deployer {
                 continue;
             }
 
-            let desired = self.desired().await?;
+            let desired = with_secrets(self.desired().await?, secrets);
             if is_being_copied(&desired, name) {
                 return Err(refused(IS_BEING_COPIED));
             }
@@ -250,6 +258,42 @@ impl Deployer {
         Ok(migrate(&backend, request, false).await)
     }
 
+    /// Runs migrations in a database on a server, unless another app migrates it, and names this app in its history.
+    async fn migrate_as_owner(
+        &self,
+        record: &ProviderRecord,
+        desired: &Desired,
+        database: &Arc<dyn Sql>,
+        request: &MigrateSchema,
+    ) -> MigratedSchema {
+        let app = record.name.app_name();
+        // The migration itself reports a history that cannot be read.
+        let history = History::read(&**database).await.unwrap_or_default();
+        if let Some(other) = other_owner(&self.context, record, desired, &history).await {
+            let other = if other.namespace() == app.namespace() {
+                other.as_str()
+            } else {
+                "an app of another namespace"
+            };
+            return MigratedSchema {
+                error: Some(format!(
+                    "{other} is deployed with this schema and migrates it, so no file has run. Use another database, remove \
+                     `migrations` from this provider, or {OWN_SCHEMA}"
+                )),
+                ..MigratedSchema::default()
+            };
+        }
+
+        let mut migrated = migrate(&Backend::Sql(database.clone()), request, true).await;
+        if !request.dry_run && migrated.error.is_none() {
+            let claimed = History::claim(&**database, app.as_str(), Instant::now() + TIME_MAX).await;
+            migrated.error = claimed
+                .err()
+                .map(|error| format!("failed to record the app in the history: {}", error_chain(&error)));
+        }
+        migrated
+    }
+
     /// Opens the database of `record` separately, runs the migrations, and closes it.
     async fn migrate_standalone(
         &self,
@@ -273,7 +317,12 @@ impl Deployer {
         )
         .await
         .map_err(|error| error.to_string())?;
-        let mut migrated = migrate(&provider.backend, request, record.backend != SQLITE).await;
+        let mut migrated = match &provider.backend {
+            Backend::Sql(database) if record.backend != SQLITE => {
+                self.migrate_as_owner(record, desired, database, request).await
+            }
+            backend => migrate(backend, request, false).await,
+        };
         provider.close().await;
         migrated.error = migrated.error.map(|error| redacted(error, &provider.secrets));
         Ok(migrated)
@@ -397,13 +446,24 @@ async fn run_files(
     let migrations: Vec<_> = request.files.iter().map(migration).collect();
     let deadline = Instant::now() + TIME_MAX;
 
-    let history = if request.is_new {
+    let history = History::read_with_tables(database).await?;
+    if request.is_new {
         done.was_empty = !has_tables(database).await? && !has_jobs(database, request).await?;
-        History::read(database).await?
-    } else {
-        History::read_deployed(database).await?
-    };
+    }
     let plan = history.plan(&migrations, request.skipped == Some(SkippedFiles::Run))?;
+
+    match request.skipped {
+        _ if !history.lacks_origin() || plan.pending.is_empty() => {}
+        None => return Err(MigrationError::NoHistory),
+        Some(SkippedFiles::Run) => {}
+        Some(SkippedFiles::Record) => {
+            if !request.dry_run {
+                history.begin_with(database, &plan.pending, deadline).await?;
+            }
+            done.recorded = plan.pending.iter().map(|file| file.name.clone()).collect();
+            return Ok(());
+        }
+    }
 
     if request.skipped == Some(SkippedFiles::Record) {
         for migration in plan.held.iter().chain(&plan.misread) {
@@ -478,4 +538,58 @@ pub fn migration(file: &SchemaFile) -> Migration {
         problem: file.problem.clone(),
         sql,
     }
+}
+
+/// Another deployed app that migrates the database of `record`. A copy of that database has the same history, and does not count.
+async fn other_owner(
+    context: &Context,
+    record: &ProviderRecord,
+    desired: &Desired,
+    history: &History,
+) -> Option<AppName> {
+    let own = Settings {
+        record,
+        secrets: desired,
+    };
+    let deployed = desired.providers.get(&record.name);
+    let is_used_already = match deployed {
+        Some(record) => {
+            own.has_place_of(
+                context,
+                Settings {
+                    record,
+                    secrets: desired,
+                },
+            )
+            .await
+        }
+        None => false,
+    };
+    // A history without a name belongs to the apps that were there first.
+    let may_own = |app: &AppName| match history.owner() {
+        Some(owner) => owner == app.as_str(),
+        None => !is_used_already && history.names().next().is_some(),
+    };
+
+    for other in desired
+        .providers
+        .values()
+        .filter(|other| other.backend == record.backend)
+    {
+        let app = other.name.app_name();
+        if app == record.name.app_name() || !may_own(&app) {
+            continue;
+        }
+
+        let other = Settings {
+            record: other,
+            secrets: desired,
+        };
+        if own.has_place_of(context, other).await
+            || history.owner().is_some() && other.reaches(context, own).await != Some(false)
+        {
+            return Some(app);
+        }
+    }
+    None
 }

@@ -7,15 +7,16 @@ use weft_compose::record::SecretRecord;
 use weft_compose::{FaultKind, SecretName};
 use weft_lattice::control::{CommitError, Entry, VALUE_LEN_MAX};
 
-use super::{DeployError, Deployed, Deployer, TRIES_MAX, abandoned, read_all, standbys};
+use super::left_data::Outcome;
+use super::{DeployError, Deployed, Deployer, TRIES_MAX, read_all, standbys};
 use crate::secret::Vault;
 
 impl Deployer {
-    /// Writes the next version of a secret.
+    /// Writes the next version of a secret. With `no_copy`, it may lead a provider away from its data.
     ///
     /// # Errors
     /// [`DeployError`]; nothing was changed.
-    pub async fn put_secret(&self, record: &SecretRecord) -> Result<Deployed, DeployError> {
+    pub async fn put_secret(&self, record: &SecretRecord, no_copy: bool) -> Result<Deployed, DeployError> {
         let plan = |current: Option<&Stored<SecretRecord>>| {
             let change = deploy::put_secret(current, record)?;
             if change.puts.iter().any(|(_, value)| value.len() > VALUE_LEN_MAX) {
@@ -27,11 +28,21 @@ impl Deployer {
             Ok(change)
         };
         standbys::check_secret_of_standbys(&self.context, record).await?;
-        let warnings = abandoned::stores_switched_by(&self.context, record).await?;
+        if !no_copy {
+            let desired = self.desired().await?;
+            let outcome = Outcome::of_secret(record, &desired);
+            if let Some(left) = self
+                .find_left_data(&outcome, &desired, &Default::default())
+                .await?
+                .first()
+            {
+                return Err(DeployError::LeavesData(left.text(
+                    "To take the data along, put the new address into a second secret, name that secret in the manifest, and run `weft deploy --copy`",
+                )));
+            }
+        }
 
-        let mut deployed = self.write_secret(&record.name, &record.by, plan).await?;
-        deployed.warnings.extend(warnings);
-        Ok(deployed)
+        self.write_secret(&record.name, &record.by, plan).await
     }
 
     /// Deletes a secret.

@@ -21,7 +21,10 @@ pub(super) fn check(change: &Change, by: &str) -> Result<(), DeployError> {
                 TRANSACTION_LEN_MAX >> 10
             )))
         }
-        _ => Ok(()),
+        Err(error @ CommitError::TooLarge { .. }) => Err(DeployError::refused(format!(
+            "{error}: an actor's `env`, `config` and `args` share one record, so put long values into `files` or secrets"
+        ))),
+        checked => Ok(checked?),
     }
 }
 

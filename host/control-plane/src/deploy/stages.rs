@@ -16,30 +16,36 @@ use jiff::Timestamp;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 use weft_capabilities::sql::replication::LAG_MAX;
+use weft_checks::{guards, variables};
 use weft_compose::deploy::revision::NewRevision;
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{Change, Claims, CurrentApp, Stored, difference};
-use weft_compose::{AppName, HostName, Manifest};
+use weft_compose::{AppName, HostName, Manifest, SecretRecord};
 use weft_runtime::artifact::lazy::LazyComponent;
 
+use super::completion::{add_secrets, with_secrets};
+use super::left_data::Outcome;
 use super::outcome::app_index;
 use super::review::{Proposal, Review, Revision};
 use super::schema::Migrated;
 use super::start_ups::StartUps;
 use super::{
     Context, DeployError, DeployOptions, Deployed, Deployer, LOCK_WAIT, Planned, abandoned, artifacts,
-    buckets, homes, placements, review, rollouts, routes, size, standbys, start_ups, static_files, stores,
-    surroundings, variables,
+    buckets, dangers, homes, placements, review, rollouts, routes, size, standbys, start_ups, static_files,
+    stores, surroundings,
 };
+use crate::config::Purpose;
 use crate::desired::Desired;
 use crate::mesh::LatticeView;
 
 /// A deploy whose components are loaded.
 pub(super) struct Request<'a> {
-    /// The manifest as its sender wrote it.
+    /// The manifest with all keys that its sender wrote.
     pub declared: &'a Manifest,
     /// The manifest as it is stored, without the paths of its sources.
     pub manifest: Manifest,
+    /// The new secrets that have the passwords of the manifest.
+    pub secrets: &'a [SecretRecord],
     /// The components by actor. They stay loaded until the reconciler has loaded them too.
     pub components: BTreeMap<String, Arc<LazyComponent>>,
     pub options: DeployOptions,
@@ -52,7 +58,8 @@ struct Checked<'a> {
     proposal: Proposal<'a>,
     /// The effects of `proposal` on callers and stored jobs.
     review: Review,
-    bucket_warnings: Vec<String>,
+    /// Advice on the manifest, which holds as long as it is deployed.
+    warnings: Vec<String>,
 }
 
 /// A deploy whose stores are ready for the new revision.
@@ -110,13 +117,25 @@ impl Deployer {
             declared,
             manifest,
             components,
+            secrets,
             options,
             by,
         } = request;
-        let desired = self.desired().await?;
+        let desired = with_secrets(self.desired().await?, secrets);
 
         surroundings::check_manifest(&self.context, declared, components, &desired, options).await?;
         abandoned::check_abandoned_stores(&self.context, manifest, &desired, options).await?;
+        if !options.is_rollback() {
+            dangers::check(&self.context, declared, &desired).await?;
+            static_files::check_rule_files(&self.context, declared, components).await?;
+        }
+        if self.context.purpose == Purpose::Service {
+            let deployed = desired
+                .all_routes()
+                .filter(|route| route.app == manifest.app.value);
+            guards::check(declared, deployed.collect(), options.is_rollback())
+                .map_err(DeployError::Faults)?;
+        }
         // A dry run does not fetch the keys that verify tokens.
         if !options.immediate && !options.dry_run {
             routes::check_new_keys(&self.context, manifest, &desired).await?;
@@ -138,7 +157,7 @@ impl Deployer {
         };
         let review = review::review(&self.context, &proposal, desired.clone()).await?;
 
-        variables::check(declared, components)?;
+        variables::check(declared, components).map_err(DeployError::Faults)?;
 
         // A dry run leaves no event, so its code must not get secrets.
         let start_ups = if options.dry_run {
@@ -159,23 +178,56 @@ impl Deployer {
             start_ups,
             at: Timestamp::now().to_string(),
         };
-        if !options.migrations.is_empty() {
-            // A deploy that the commit would refuse must not change the schema.
-            self.context
-                .planned(proposal.app, |current, foreign| {
-                    plan_change(self.context.mesh(), &draft, current, foreign)
-                })
-                .await?;
+        let mut warnings = self.check_change(&draft).await?;
+        standbys::check_standbys(&self.context, manifest, &draft.desired).await?;
+        warnings.extend(buckets::check_buckets(&self.context, manifest, &draft.desired).await?);
+
+        // The files of one database must not run before those of another are refused.
+        if options.migrations.len() > 1 && !options.dry_run {
+            let dry_run = DeployOptions {
+                dry_run: true,
+                ..options.clone()
+            };
+            self.migrate_schemas(request, &draft.homes, &dry_run).await?;
         }
 
-        standbys::check_standbys(&self.context, manifest, &draft.desired).await?;
-        let bucket_warnings = buckets::check_buckets(&self.context, manifest, &draft.desired).await?;
         Ok(Checked {
             draft,
             proposal,
             review,
-            bucket_warnings,
+            warnings,
         })
+    }
+
+    /// Checks that the commit would accept the change, and that it leaves no data behind. Returns the warnings of a dry run.
+    async fn check_change(&self, draft: &Draft<'_>) -> Result<Vec<String>, DeployError> {
+        let Draft { desired, homes, .. } = draft;
+        let Request {
+            manifest,
+            components,
+            options,
+            ..
+        } = draft.request;
+
+        let plan = |current: &CurrentApp, foreign: &Claims| {
+            plan_change(self.context.mesh(), draft, current, foreign)
+        };
+        let (change, _) = self.context.planned(&manifest.app.value, plan).await?;
+        if change.is_empty() || options.no_copy || self.context.purpose != Purpose::Service {
+            return Ok(Vec::new());
+        }
+        stores::check_missing_files(&self.context, manifest, homes, desired).await?;
+
+        let outcome = Outcome::of_deploy(manifest, components, desired);
+        let left = self.find_left_data(&outcome, desired, &options.copied).await?;
+        // A plan shows what --copy would do, so it must accept a change that needs that flag.
+        match left.iter().find(|left| !(options.dry_run && left.can_be_copied)) {
+            Some(left) => Err(DeployError::LeavesData(left.text_for_deploy())),
+            None => Ok(left
+                .iter()
+                .map(|left| format!("the deploy needs a flag: {}", left.text_for_deploy()))
+                .collect()),
+        }
     }
 
     async fn prepare_deploy<'a>(&self, mut checked: Checked<'a>) -> Result<Prepared<'a>, DeployError> {
@@ -195,16 +247,11 @@ impl Deployer {
             .await?;
         let room = self.reserve_room(&providers, desired).await?;
 
-        // A schema migration creates the file of its database, so missing files must be found first.
-        let mut warnings = stores::missing_files(&self.context, manifest, homes, desired).await;
-        warnings
-            .extend(static_files::file_warnings(&self.context, manifest, &request.components, desired).await);
-        warnings.append(&mut checked.bucket_warnings);
-        warnings.extend(store_warnings);
+        let warnings =
+            static_files::file_warnings(&self.context, manifest, &request.components, desired).await;
+        checked.warnings.extend(store_warnings);
 
-        let migrated = self
-            .migrate_schemas(request.declared, homes, &request.options, request.by)
-            .await?;
+        let migrated = self.migrate_schemas(request, homes, &request.options).await?;
         Ok(Prepared {
             checked,
             room,
@@ -245,7 +292,7 @@ impl Deployer {
             draft,
             proposal,
             review,
-            ..
+            warnings: mut advice,
         } = prepared.checked;
 
         let mut deployed = if draft.request.options.dry_run {
@@ -275,10 +322,14 @@ impl Deployer {
         deployed.summary.splice(..0, migrated.summary);
 
         deployed.warnings.extend(migrated.warnings);
+
         deployed.warnings.extend(prepared.warnings);
-        deployed
-            .warnings
-            .extend(final_warnings(&self.context, &draft).await);
+
+        advice.extend(final_warnings(&self.context, &draft).await);
+        if !draft.request.options.dry_run {
+            advice = self.progress().reported.lock().new_warnings(proposal.app, advice);
+        }
+        deployed.warnings.extend(advice);
         Ok(deployed)
     }
 }
@@ -323,9 +374,10 @@ fn plan_change(
         at: &draft.at,
     };
     let mut change = revision.plan(current, foreign)?;
+    add_secrets(&mut change, draft.request.secrets)?;
     placements::add_plans(mesh, manifest, homes, desired, &mut change)?;
     // A retained manifest has no host selectors, so a rollback keeps the labels.
-    if options.digest.is_none() && change.rollout.is_none() {
+    if !options.is_rollback() && change.rollout.is_none() {
         placements::add_home_labels(manifest, desired, &mut change);
     }
     size::check(&change, by)?;
@@ -374,8 +426,7 @@ async fn final_warnings(context: &Context, draft: &Draft<'_>) -> Vec<String> {
     let manifest = &draft.request.manifest;
     let mut warnings =
         Vec::from_iter(stores::ineffective_parameters(context, manifest, &draft.desired).await);
-    warnings.extend(stores::other_time_zones(context, manifest, &draft.desired).await);
-    warnings.extend(variables::time_zone_warnings(manifest));
+
     warnings.extend(artifacts::initialization_warnings(
         manifest,
         &draft.request.components,

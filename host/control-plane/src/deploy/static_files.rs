@@ -48,6 +48,34 @@ pub(super) async fn load_static_files(
     Ok(loaded)
 }
 
+/// Rejects static files whose `_headers` or `_redirects` would be served instead of applied.
+pub(super) async fn check_rule_files(
+    context: &Context,
+    manifest: &Manifest,
+    loaded: &BTreeMap<String, Arc<LazyComponent>>,
+) -> Result<(), DeployError> {
+    for (files, span) in manifest.static_files().collect::<Vec<_>>() {
+        let Some(artifact) = loaded.get(&files.key()) else {
+            continue;
+        };
+        let site = context.components.site(artifact.digest).await?;
+
+        if let Some(name) = RuleFile::ALL
+            .into_iter()
+            .map(RuleFile::name)
+            .find(|name| site.contains(name))
+        {
+            let text = format!(
+                "{name} would be served as a file and have no effect, because `files` is a digest: name the folder or its `oci://` reference instead"
+            );
+            return Err(DeployError::Faults(
+                manifest.fault(span, FaultKind::Found(text)).into(),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// The warnings about the routes whose files a deploy changes. `loaded` is the result of [`load_static_files`].
 pub(super) async fn file_warnings(
     context: &Context,
@@ -128,12 +156,6 @@ fn ineffective_rules(route: &RouteRecord, site: &Site) -> Vec<String> {
     for file in RuleFile::ALL {
         let name = file.name();
         let mut rules = site.rules().filter(|(own, ..)| *own == file);
-        if site.contains(name) {
-            found.push(format!(
-                "{name} is served as a file and has no effect, because `files` is a digest: name the folder or its `oci://` \
-                 reference instead"
-            ));
-        }
         let repeats_route = |pattern: &str| {
             pattern
                 .strip_prefix(&route.path)

@@ -1,4 +1,4 @@
-//! Warns about the data of embedded stores before a deploy.
+//! Checks the files of embedded stores before a deploy, and gives advice on the settings of stores.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,17 @@ use weft_compose::store::StoreRecord;
 use weft_compose::{Capability, HostName, Manifest, ProviderName};
 use weft_providers::{has_data, stored_path};
 
-use super::{Context, schema};
+use super::{Context, DeployError, schema};
 use crate::desired::Desired;
 use crate::secret::opened::Expanded;
 
-/// Warnings about new providers that start empty, although their home has had a file for them. An operator may have
-/// deleted that file on purpose, so the deploy is not refused.
-pub(super) async fn missing_files(
+/// Rejects a new provider that would start empty, although its home has had a file for it.
+pub(super) async fn check_missing_files(
     context: &Context,
     manifest: &Manifest,
     homes: &BTreeMap<String, HostName>,
     desired: &Desired,
-) -> Vec<String> {
+) -> Result<(), DeployError> {
     let checks = manifest.providers.values().map(async |provider| {
         let name = &provider.name.value;
         let known = desired.stores.get(name).filter(|known| {
@@ -30,15 +29,14 @@ pub(super) async fn missing_files(
         })?;
         (!has_file(context, known, provider.capability).await?).then(|| {
             format!(
-                "{name} starts empty, because the file that it had before it was deleted is missing on {}: if that is \
-                 not intended, for example because a volume is not mounted, run `weft delete app {}`, put the file \
-                 back, and deploy again",
-                known.host,
-                name.app_name()
+                "{name} would start empty, because the file that it had before it was deleted is missing on {}: put the file back, \
+                 for example by mounting its volume, or add --no-copy to start without that data",
+                known.host
             )
         })
     });
-    join_all(checks).await.into_iter().flatten().collect()
+    let missing = join_all(checks).await.into_iter().flatten().next();
+    missing.map_or(Ok(()), |text| Err(DeployError::LeavesData(text)))
 }
 
 /// Warnings about the parts of the addresses of Postgres and Redis that have no effect.
@@ -64,31 +62,6 @@ pub(super) async fn ineffective_parameters(
         }
     }
     warnings
-}
-
-/// Warnings about databases whose other clients get another time zone than the sessions of Weft.
-pub(super) async fn other_time_zones(
-    context: &Context,
-    manifest: &Manifest,
-    desired: &Desired,
-) -> Vec<String> {
-    let providers = manifest.providers.values();
-    let of_postgres = providers.filter(|provider| provider.backend.value == "postgres");
-
-    let checks = of_postgres.map(async |provider| {
-        let record = provider.record();
-        let secrets = schema::secrets_of(context, &record, desired).await.ok()?;
-        let expanded = Expanded::new(&record, &secrets).ok()?;
-        let zone = weft_providers::other_time_zone(expanded.record()).await?;
-
-        Some(format!(
-            "the database of {} has the time zone {zone}, but actors use UTC. `current_date`, `::date` and `now()` in a column \
-             of the type `timestamp` therefore differ from those of its other clients: use `timestamptz` and `AT TIME ZONE`, \
-             or begin each transaction with `SET LOCAL TIME ZONE`",
-            record.name
-        ))
-    });
-    join_all(checks).await.into_iter().flatten().collect()
 }
 
 /// Whether the host of `known` has a file for its provider, or `None` if that host does not answer.
@@ -145,19 +118,4 @@ pub(super) fn resized_caches(manifest: &Manifest, desired: &Desired) -> Vec<Stri
             )
         })
         .collect()
-}
-
-/// Warnings about Postgres providers without an isolation level, because Weft's default is stricter than the server's.
-pub(super) fn default_isolation_levels(manifest: &Manifest) -> impl Iterator<Item = String> {
-    let providers = manifest.providers.iter();
-    let with_default = providers.filter(|(_, provider)| {
-        provider.backend.value == "postgres" && !provider.config.contains_key("isolation")
-    });
-
-    with_default.map(|(name, _)| {
-        format!(
-            "provider {name} has no `isolation`, so its transactions are serializable, and concurrent ones often fail as `busy`: \
-             set `isolation: read-committed`, which is the default of Postgres, or `serializable` to keep this level"
-        )
-    })
 }

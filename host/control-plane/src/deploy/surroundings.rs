@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use weft_checks::components::{self as check, OtherActor};
 use weft_compose::fault::Collector;
 use weft_compose::migration::{MigrationRecord, Step};
 use weft_compose::trigger::DeclaredTrigger;
@@ -10,7 +11,6 @@ use weft_compose::{ActorName, FaultKind, HostName, LinkTarget, Manifest};
 use weft_runtime::artifact::ArtifactError;
 use weft_runtime::artifact::lazy::LazyComponent;
 
-use super::check::{self, OtherActor};
 use super::regions::AppRegions;
 use super::{Context, DeployError, DeployOptions, order, routes, stores};
 use crate::desired::Desired;
@@ -130,7 +130,7 @@ pub(super) fn warnings(
     warnings.extend(manifest.route_warnings());
     warnings.extend(stores::backups_beside_their_data(manifest, homes, desired));
     warnings.extend(stores::resized_caches(manifest, desired));
-    warnings.extend(stores::default_isolation_levels(manifest));
+
     if let Some(mesh) = mesh {
         warnings.extend(order::warnings(manifest));
         warnings.extend(

@@ -141,6 +141,13 @@ pub enum JoinError {
     /// Other hosts run a version that is too old.
     #[error("{}", .0.before_upgrade())]
     Unsupported(UnsupportedHost),
+    /// NATS admits everybody.
+    #[error(
+        "NATS listens on the network and accepts clients without a login, so anyone who reaches it would be an admin of the lattice: \
+         require a login, for which `weft lattice init` writes the configuration, let NATS listen only on 127.0.0.1, or accept that \
+         with --allow-nats-without-login"
+    )]
+    NoLogin,
     /// Membership could not be started.
     #[error(transparent)]
     Membership(#[from] MembershipError),
@@ -156,6 +163,8 @@ pub struct JoinContext {
     pub components: Arc<Components>,
     /// The folder for files of embedded backends.
     pub provider_folder: PathBuf,
+    /// Whether NATS may accept clients from the network without a login.
+    pub allows_nats_without_login: bool,
     /// Whether its data folder is a copy.
     pub provenance: FolderProvenance,
     /// The address at which it serves HTTP.
@@ -177,6 +186,12 @@ impl Mesh {
         let connect = |role| async move { NatsTransport::connect(&settings.nats(name, role)).await };
         // nats-server loads an account at its first login, and can reject a second login that arrives meanwhile.
         let control = connect(Role::Control).await?;
+        if control.exposure() == Exposure::Network
+            && settings.tls.certificate.is_none()
+            && !links.allows_nats_without_login
+        {
+            return Err(JoinError::NoLogin);
+        }
         let (calls, bulk) = tokio::try_join!(connect(Role::Calls), connect(Role::Bulk))?;
 
         let shared = |transport: &NatsTransport| -> Arc<dyn Transport> { Arc::new(transport.clone()) };

@@ -371,6 +371,7 @@ async fn run<S: EventSource>(
             let state = context.state.load();
             if let Some(at) = state.find(accepted.source.actor()) {
                 let info = &state.actor(at).actor.info;
+                info.note_dropped_events();
                 accepted.source.count_dropped(info, newly_dropped);
             }
         }

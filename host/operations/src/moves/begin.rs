@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use weft_api::{BegunMove, Moves};
+use weft_compose::LinkTarget;
 use weft_compose::capability::{ACTOR, OUTSIDE, backend_actor, is_single_host};
 use weft_compose::encoding::{RecordError, VERSION, decode, encode};
 use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
@@ -156,7 +157,10 @@ impl Mover {
     ) -> Result<Moves, BeginError> {
         let app = &manifest.app.value;
         let _alone = self.deployer.exclude_deploys(app).await?;
-        let desired = self.deployer.desired().await?;
+        let declared = manifest;
+        let completed = self.deployer.complete(declared, false, by).await?;
+        let manifest = &completed.manifest;
+        let desired = completed.beside(self.deployer.desired().await?);
         refuse_during_rollout(&desired, app)?;
 
         let mut changed = Vec::new();
@@ -167,6 +171,7 @@ impl Mover {
                     continue;
                 };
                 self.check_actor_backends(&wanted, &desired)?;
+                check_backend_keeps_its_server(&wanted, manifest, &desired)?;
                 if self.is_unchanged(&wanted).await {
                     unchanged.push(wanted.record.name.to_string());
                     wanted.close().await;
@@ -184,10 +189,13 @@ impl Mover {
                     ..deploy.clone()
                 };
                 self.deployer
-                    .deploy_stored(manifest, digests, by, planned)
+                    .deploy_stored(declared, digests, by, planned)
                     .await?;
             }
 
+            if !changed.is_empty() {
+                self.deployer.store_secrets(&completed, by).await?;
+            }
             let deploy = deploy.as_ref().map(|(_, deploy)| deploy);
             self.begin_all(&changed, deploy, options, by).await
         };
@@ -718,6 +726,33 @@ fn refuse_during_rollout(desired: &Desired, app: &AppName) -> Result<(), BeginEr
         Some(rollout) => Err(BeginError::Rollout(app.clone(), rollout.revision)),
         None => Ok(()),
     }
+}
+
+/// Checks that the manifest does not take from a backend the servers that it has used for the copy.
+fn check_backend_keeps_its_server(
+    wanted: &Wanted,
+    manifest: &Manifest,
+    desired: &Desired,
+) -> Result<(), BeginError> {
+    let Some(actor) =
+        backend_actor(&wanted.to.backend, &wanted.to.config).and_then(|actor| manifest.actors.get(actor))
+    else {
+        return Ok(());
+    };
+
+    let allows_any = |target: &LinkTarget| matches!(target, LinkTarget::Http { allow } if !allow.is_empty());
+    let did_allow = desired
+        .links_of(&actor.name.value)
+        .iter()
+        .any(|link| allows_any(&link.target));
+    if did_allow && !actor.links.values().any(|link| allows_any(&link.target.value)) {
+        let why = format!(
+            "the manifest allows {} no server, so the new store would be unreachable after the copy: keep its entry in `allow`",
+            actor.name.value
+        );
+        return Err(BeginError::Refused(wanted.record.name.clone(), why));
+    }
+    Ok(())
 }
 
 /// Checks that a provider has data that Weft can list.

@@ -11,8 +11,8 @@ use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
 use weft_control_plane::condition::ConditionKind;
-use weft_control_plane::same_store::is_same_store;
 use weft_lattice::control::Index;
+use weft_providers::same_store::is_same_store;
 use weft_providers::{Backend, Gate, blob_store, key_value};
 
 use super::tables::{Databases, Included, Outcome, TableCopy, counted, first_with_rows, in_use};

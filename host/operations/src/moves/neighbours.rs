@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
 use weft_compose::{Capability, ProviderName};
-use weft_control_plane::same_store::is_same_store;
+use weft_providers::same_store::is_same_store;
 
 use super::{DriveError, Mover};
 

@@ -14,9 +14,9 @@ use weft_compose::{Capability, Manifest, ProviderName};
 use weft_control_plane::deploy::DeployOptions;
 use weft_control_plane::deploy::schema::open_in;
 use weft_control_plane::desired::Desired;
-use weft_control_plane::same_store::is_same_store;
 use weft_control_plane::secret::opened::redacted;
 use weft_lattice::control::Entry;
+use weft_providers::same_store::is_same_store;
 use weft_providers::{Backend, Provider};
 
 use super::schema::Prepared;
@@ -294,6 +294,7 @@ impl Mover {
                 to: tables_of(&to)?,
                 included: included(name, leave_behind),
             };
+            check_time_zones(databases).await?;
             databases.check_other_parts().await.map_err(|error| match error {
                 TablesError::Refused(why) => why,
                 error => format!(
@@ -325,7 +326,12 @@ impl Mover {
 
     /// Says what a copy would change in each database for which `manifest` has other settings. This changes nothing.
     pub async fn preview(&self, manifest: &Manifest) -> Vec<String> {
-        let desired = self.progress.borrow().desired.clone();
+        let Ok(completed) = self.deployer.complete(manifest, false, "").await else {
+            return Vec::new();
+        };
+        let manifest = &completed.manifest;
+        let desired = completed.beside(self.progress.borrow().desired.clone());
+
         let mut all = Vec::new();
         for provider in manifest
             .providers
@@ -387,6 +393,38 @@ impl Mover {
         }
         databases.preview().await
     }
+}
+
+/// Checks that both sessions have one time zone, because a copy passes times as text, and SQLite's times are in UTC.
+async fn check_time_zones(databases: Databases<'_>) -> Result<(), String> {
+    const ZONE: &str = "SELECT CASE WHEN extract(timezone FROM now()) = 0 AND extract(timezone FROM now() + interval '6 months') = 0 \
+        THEN 'UTC' ELSE pg_catalog.current_setting('TimeZone') END";
+
+    let mut zones = Vec::new();
+    for database in [databases.from, databases.to] {
+        let mut found = Vec::new();
+        if database.dialect() == Dialect::Postgres {
+            found = database
+                .query(ZONE, Vec::new(), None)
+                .await
+                .map_err(|error| error_chain(&error))?
+                .rows
+                .concat();
+        }
+        zones.push(match found.pop() {
+            Some(weft_capabilities::SqlValue::Text(zone)) => zone,
+            _ => "UTC".to_owned(),
+        });
+    }
+
+    if zones[0] == zones[1] {
+        return Ok(());
+    }
+    Err(format!(
+        "the old database is used in the time zone {}, and the new one would be used in {}, so the copied times could shift: give \
+         both the same zone, with `timeZone` in the provider's `config` or with `ALTER DATABASE ... SET timezone`",
+        zones[0], zones[1]
+    ))
 }
 
 fn included(provider: &ProviderName, leave_behind: bool) -> Included<'_> {

@@ -47,12 +47,15 @@ impl Mover {
         (files, skipped): (&[SchemaFile], Option<SkippedFiles>),
     ) -> Result<Prepared, String> {
         let Databases { from, to, .. } = databases;
-        let history = History::read_deployed(from)
+        let history = History::read_with_tables(from)
             .await
             .map_err(|error| error_chain(&error))?;
         let all: Vec<_> = files.iter().map(migration).collect();
 
         match with_copied_history(databases, &history, &all, skipped).await {
+            Ok(pending) if history.lacks_origin() && skipped.is_none() && !pending.is_empty() => {
+                return Err(MigrationError::NoHistory.to_string());
+            }
             Ok(pending) => {
                 return Ok(Prepared {
                     pending,
@@ -74,7 +77,7 @@ impl Mover {
                 .cloned()
                 .collect(),
             dry_run: false,
-            skipped: None,
+            skipped,
         };
         let pending: Vec<_> = all.iter().filter(|file| !is_first(&file.name)).cloned().collect();
         if let Some(problem) = pending.iter().find_map(|file| file.problem.clone()) {
@@ -126,6 +129,10 @@ async fn with_copied_history(
     skipped: Option<SkippedFiles>,
 ) -> Result<Vec<Migration>, String> {
     let Databases { from, to, .. } = databases;
+
+    if history.lacks_origin() && skipped == Some(SkippedFiles::Record) {
+        return Ok(Vec::new());
+    }
 
     // The files of another dialect may make the same changes under other names, and must not run on the rows again.
     if from.dialect() != to.dialect()

@@ -5,6 +5,7 @@ use std::io::Read as _;
 use std::iter;
 use std::path::{Path, PathBuf};
 
+use weft_checks::components::{self as check, OtherActor};
 use weft_compose::TEXT_LEN_MAX;
 use weft_compose::fault::{Collector, FAULTS_MAX, Faults};
 use weft_compose::manifest::{ComponentRef, Manifest, decode_text, parse};
@@ -12,7 +13,6 @@ use weft_compose::mount::{Mount, key_of_files};
 use weft_compose::name::DEFAULT_NAMESPACE;
 use weft_compose::{AllowPattern, AppName, FaultKind, Limits};
 use weft_control_plane::config::Deployment;
-use weft_control_plane::deploy::check::{self, OtherActor};
 use weft_control_plane::deploy::{BY_COMPONENT, BY_MANIFEST};
 use weft_engine::component::description::Description;
 use weft_engine::component::{ComponentBytes, ComponentError};

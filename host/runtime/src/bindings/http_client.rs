@@ -263,7 +263,7 @@ async fn attempt(
         port: port(&to),
     });
     running.span.inject(request.headers_mut());
-    describe(&running.span, call, request.method(), &to);
+    describe(&running.span, request.method(), &to);
 
     let sent = within(due, send(call, route, request, options))
         .map(|sent| sent.unwrap_or(Err(HttpError::ConnectionReadTimeout)))
@@ -328,11 +328,9 @@ fn server(to: &Uri) -> String {
 
 /// Adds the attributes of OpenTelemetry's conventions to the span of a request. They are added even if the request is
 /// not sampled, so that the trace of a slow request names the server. That costs little beside a network round trip.
-fn describe(span: &Span, call: &Invocation, method: &http::Method, to: &Uri) {
+fn describe(span: &Span, method: &http::Method, to: &Uri) {
     // A query often contains a key. A path may be a secret too, such as the address of a webhook.
-    let links = &call.target().links;
-    let has_secrets = !links.secrets.is_empty() || !links.env.is_empty();
-    let path = if has_secrets { "/REDACTED" } else { to.path() };
+    let path = if to.path() == "/" { "/" } else { "/REDACTED" };
     let query = to.query().map_or("", |_| "?REDACTED");
     let url = format!(
         "{}://{}{path}{query}",

@@ -226,6 +226,7 @@ fn deployer(setup: &Setup<'_>, guests: &Guests, lattice: &LatticeIdentity, vault
         },
     )
     .for_purpose(setup.config.purpose)
+    .allowing_jwks_without_tls(setup.config.allows_jwks_without_tls)
 }
 
 /// The parts by which the reconciler decides which embedded stores it serves.

@@ -61,6 +61,7 @@ impl Joining<'_> {
 
     fn context(&self, guests: &Guests, api: Api) -> JoinContext {
         JoinContext {
+            allows_nats_without_login: self.setup.config.allows_nats_without_login,
             service: Arc::new(HostService {
                 state: guests.invoker.state.clone(),
                 invoker: guests.invoker.clone(),
@@ -104,7 +105,13 @@ impl Joining<'_> {
             joined = self.mesh.join(context).await;
         }
         match joined {
-            Err(error) if is_new || matches!(error, JoinError::Duplicate(_) | JoinError::Unsupported(_)) => {
+            Err(error)
+                if is_new
+                    || matches!(
+                        error,
+                        JoinError::Duplicate(_) | JoinError::Unsupported(_) | JoinError::NoLogin
+                    ) =>
+            {
                 Err(error.into())
             }
             Err(error) => {

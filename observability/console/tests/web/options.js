@@ -129,7 +129,7 @@ export const options = ({ issuer, jwks, token }) => ({
     },
   },
   jwt: {
-    route: { jwt: { issuer, jwks } },
+    route: { jwt: { issuer, jwks, audience: "test" } },
     needs: { token },
     check: async ({ fetch }) => assert.equal((await fetch(undefined, { token: null })).status, 401),
   },

@@ -23,7 +23,7 @@ await once(server.listen(0, "127.0.0.1"), "listening");
 const OPTIONS = options({
   issuer: "test",
   jwks: `http://127.0.0.1:${/** @type {import("node:net").AddressInfo} */ (server.address()).port}/`,
-  token: await new SignJWT({ iss: "test" })
+  token: await new SignJWT({ iss: "test", aud: "test" })
     .setProtectedHeader({ alg: "ES256" })
     .setExpirationTime("1h")
     .sign(privateKey),

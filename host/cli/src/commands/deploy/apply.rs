@@ -12,7 +12,7 @@ use weft_project::app::files;
 use weft_project::app::manifest_text::ManifestText;
 use weft_project::app::overrides::Overrides;
 use weft_project::app::source::{self, RegistrySettings};
-use weft_project::build::{build_all, warn_of_newer_sources};
+use weft_project::build::{build_all, check_sources};
 use weft_project::build_lock::BuildLock;
 use weft_project::sources::Scanner;
 
@@ -69,8 +69,7 @@ pub(crate) struct Deploy {
     /// interrupted, the host continues; run the command again to wait for the result.
     #[arg(long, conflicts_with = "dry_run")]
     copy: bool,
-    /// Let a provider return to a store from which its data was copied. The app then loses sight of all writes since
-    /// that copy.
+    /// Deploy even if actors then no longer reach their present data. That data stays in its old store.
     #[arg(long, conflicts_with = "copy")]
     no_copy: bool,
     /// With --copy: overwrite or delete any of the app's keys, rows and objects that already exist in the new backend.
@@ -84,8 +83,8 @@ pub(crate) struct Deploy {
     /// the tables of other schemas with their rows. Run the command without this flag first, to see those parts.
     #[arg(long, requires = "copy")]
     leave_behind: bool,
-    /// How to handle schema migrations that an earlier version of Weft skipped in a database. Without this option they
-    /// stay skipped, and a warning lists them.
+    /// How to handle schema migrations that may have run without a record. A database that has tables but no history of
+    /// Weft's migrations needs this option once.
     #[arg(long, value_enum, value_name = "ACTION", hide_short_help = true)]
     skipped_migrations: Option<Skipped>,
     #[command(flatten)]
@@ -98,7 +97,7 @@ pub(crate) struct Deploy {
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Skipped {
-    /// Run the skipped migration files.
+    /// Run the files.
     Run,
     /// Record the files as done without running them, because their changes were made in another way.
     Record,
@@ -208,7 +207,7 @@ pub(crate) fn prepare(
     output: Output,
 ) -> Result<Prepared, Failure> {
     let (mut deployment, source) = files::one(file, overrides, registries)?;
-    warn_of_newer_sources(file, &deployment.manifest);
+    check_sources(file, &deployment.manifest)?;
     files::check(&deployment, &source)?;
 
     let mut text = source.text.clone();

@@ -37,7 +37,7 @@ pub(crate) struct Plan {
     /// Show the plan even if `protectCallers` would refuse the deploy.
     #[arg(long)]
     break_callers: bool,
-    /// Show the plan even if a provider would return to a store from which its data was copied.
+    /// Show the plan even if actors would no longer reach their present data.
     #[arg(long)]
     no_copy: bool,
     #[command(flatten)]

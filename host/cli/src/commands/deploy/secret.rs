@@ -76,6 +76,9 @@ struct Put {
     /// this on networks where an attacker could impersonate the host.
     #[arg(long, value_name = "KEY", env = "WEFT_PUBLIC_KEY")]
     public_key: Option<Recipient>,
+    /// Store the value even if it is the address of another store, so that actors no longer reach their present data.
+    #[arg(long)]
+    no_copy: bool,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -163,6 +166,7 @@ fn put(put: &Put, output: Output) -> Result<(), Failure> {
         &value,
         put.public_key.as_ref(),
         None,
+        put.no_copy,
     )?;
     show(&stored, output)
 }
@@ -174,6 +178,7 @@ pub(crate) fn store(
     value: &Secret,
     recipient: Option<&Recipient>,
     by: Option<&str>,
+    no_copy: bool,
 ) -> Result<Answer<weft_api::Changed>, Failure> {
     let known: Secrets = client.send(&ops::LIST_SECRETS.request())?;
     let (name, version) = next(name, client.namespace().unwrap_or(DEFAULT_NAMESPACE), &known)?;
@@ -193,6 +198,7 @@ pub(crate) fn store(
         version,
         key: sealed.key,
         sealed: sealed.text,
+        no_copy,
         by: by.map(str::to_owned),
     };
     client.send(&ops::PUT_SECRET.body(&body))

@@ -87,7 +87,9 @@ pub(crate) fn files(files: &[PathBuf], overrides: &Overrides, output: Output) ->
             continue;
         }
 
-        match files::check(&deployment, &text) {
+        match files::check(&deployment, &text)
+            .and_then(|notes| check_dangers(&deployment.manifest, &text).map(|()| notes))
+        {
             Ok(notes) => {
                 for note in &notes {
                     print_stderr(&format!("weft: note: {}: {note}", file.display()));
@@ -168,4 +170,14 @@ fn summary(file: &std::path::Path, manifest: &weft_compose::Manifest, output: Ou
 /// `weft schema`.
 pub(crate) fn schema() -> Result<(), Failure> {
     print_json(&json_schema())
+}
+
+/// Rejects the settings that a deploy would reject. `weft up` leaves them to its host, which can serve a stored revision instead.
+fn check_dangers(
+    manifest: &weft_compose::Manifest,
+    text: &weft_project::app::manifest_text::ManifestText,
+) -> Result<(), Failure> {
+    let mut faults = weft_compose::fault::Collector::new(manifest.file.clone());
+    weft_checks::dangers::of_manifest(manifest, &mut faults);
+    faults.finish(Some(())).map_err(|faults| text.failure(faults))
 }

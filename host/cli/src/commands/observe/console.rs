@@ -83,7 +83,7 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
 
         let access = Arc::new(Access::new(address, args.allow_host, output));
         let link = access.print_link()?;
-        let _opener = (!args.no_open).then(|| open_browser(&link));
+        let _opened = (!args.no_open).then(|| open_privately(&link));
 
         let upstream = Arc::new(Upstream {
             endpoint,
@@ -118,6 +118,24 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
     // A drain is safe to interrupt, so the command does not wait for it.
     runtime.shutdown_background();
     served
+}
+
+/// Opens `link` through a private page, because all users of the machine can read the arguments of a process. The page lasts as long
+/// as the result.
+fn open_privately(link: &str) -> Option<(tempfile::NamedTempFile, Child)> {
+    let page = tempfile::Builder::new()
+        .prefix("weft-console-")
+        .suffix(".html")
+        .tempfile()
+        .ok()?;
+    std::fs::write(
+        &page,
+        format!(r#"<!doctype html><meta http-equiv="refresh" content="0; url={link}">"#),
+    )
+    .ok()?;
+
+    let opener = open_browser(page.path().to_str()?)?;
+    Some((page, opener))
 }
 
 /// Opens `link` in a browser. Returns `None` if there is no desktop or `xdg-open` can't be started.

@@ -43,7 +43,7 @@ enum Command {
     /// Use this after all controllers were lost, or to move a lattice elsewhere. The file is verified before anything
     /// is changed. The command lists what you must restore separately, such as provider data that was stored on a host.
     #[command(
-        after_help = "Examples:\n  weft controller import lattice.tar\n  weft controller import lattice.tar --replace\n\n\
+        after_help = "Examples:\n  weft controller import lattice.tar --start\n  weft controller import lattice.tar --start --replace\n  weft controller import lattice.tar --paused\n\n\
             The lattice must have exactly one controller. Other controllers can rejoin after the import."
     )]
     Import {
@@ -57,6 +57,12 @@ enum Command {
         /// again, or roll it back to its archived revision.
         #[arg(long)]
         paused: bool,
+        /// Start the apps, with their schedules and their servers. Use this only if the exported lattice no longer runs them.
+        #[arg(long, conflicts_with = "paused")]
+        start: bool,
+        /// Import even if running actors then no longer reach their present data, because the file names other stores.
+        #[arg(long)]
+        no_copy: bool,
         /// File with the recovery key, if the archive is a backup of `weft lattice backup`.
         #[arg(long, value_name = "FILE")]
         recovery_key: Option<PathBuf>,
@@ -208,11 +214,24 @@ pub(crate) fn run(controller: &Controller, output: Output) -> Result<(), Failure
             file,
             replace,
             paused,
+            start,
+            no_copy,
             recovery_key,
             host,
         } => {
+            if !paused && !start {
+                let text = "the imported apps would write to the servers of the exported lattice: add --paused for a drill or a copy, \
+                    or --start if this lattice replaces the other";
+                return Err(Failure::text(crate::failure::Exit::Usage, text));
+            }
+
+            let flags = backup::ImportFlags {
+                replace: *replace,
+                is_paused: *paused,
+                no_copy: *no_copy,
+            };
             let archive = backup::open(file, recovery_key.as_deref(), output)?;
-            return backup::import(&host.client()?, &archive, *replace, *paused, output)?.print(output);
+            return backup::import(&host.client()?, &archive, flags, output)?.print(output);
         }
         Command::Replace { name, by, host } => {
             let name = name.clone();

@@ -23,7 +23,7 @@ enum Command {
     /// The command lists the names that will become public, and asks you to accept the terms of the certificate
     /// authority. Port 80 of each name must lead to the hosts.
     #[command(
-        after_help = "Examples:\n  weft https enable\n  weft https enable --redirect-http --yes\n  weft get certificates          show the state of each name"
+        after_help = "Examples:\n  weft https enable\n  weft https enable --yes\n  weft get certificates          show the state of each name"
     )]
     Enable(Enable),
     /// Stop ordering and renewing certificates. Hosts serve the present ones until these expire.
@@ -38,10 +38,13 @@ struct Enable {
     /// URL of the authority's ACME directory. The default is the previous directory, and at first Let's Encrypt.
     #[arg(long, value_name = "URL")]
     directory: Option<String>,
-    /// Redirect HTTP requests for the names that have a certificate. This loops behind a proxy that ends TLS, unless the
-    /// hosts name it with --trusted-proxy.
+    /// Redirect HTTP requests for the names that have a certificate. This is the default at first, and later the default is the
+    /// previous choice. It loops behind a proxy that ends TLS, unless the hosts name it with --trusted-proxy.
     #[arg(long)]
     redirect_http: bool,
+    /// Keep serving these names over HTTP too.
+    #[arg(long, conflicts_with = "redirect_http")]
+    no_redirect_http: bool,
     /// Accept the authority's terms without a question.
     #[arg(long)]
     yes: bool,
@@ -63,7 +66,8 @@ impl Enable {
         let directory = self.directory.as_deref().or(before.directory.as_deref());
         let request = EnableHttps {
             directory: directory.unwrap_or(DEFAULT_ACME_DIRECTORY).to_owned(),
-            redirect_http: self.redirect_http,
+            redirect_http: self.redirect_http
+                || !self.no_redirect_http && (before.redirect_http || !before.enabled),
         };
 
         print_stderr(&consequences(&before, &request).join("\n"));
@@ -111,8 +115,8 @@ fn consequences(before: &Certificates, request: &EnableHttps) -> Vec<String> {
     {
         lines.push("All certificates will be ordered again with a new account, which counts against the authority's limits.".to_owned());
     }
-    if before.redirect_http && !request.redirect_http {
-        lines.push("HTTP will no longer be redirected. Add --redirect-http to keep that.".to_owned());
+    if request.redirect_http && !before.redirect_http {
+        lines.push("HTTP requests for these names will be redirected to HTTPS. Add --no-redirect-http to serve both.".to_owned());
     }
 
     lines.push(if request.directory == DEFAULT_ACME_DIRECTORY {

@@ -40,6 +40,9 @@ pub(crate) struct HostCommand {
     /// so that one NATS permission covers all hosts. By default, the subjects begin with _INBOX_NAME.
     #[arg(long, value_name = "PREFIX", env = "WEFT_NATS_INBOX", hide_short_help = true)]
     nats_inbox: Option<String>,
+    /// Join even if NATS accepts clients from the network without a login. Anybody who reaches it is then an admin of the lattice.
+    #[arg(long, hide_short_help = true)]
+    allow_nats_without_login: bool,
     /// Name of the host, which must be a DNS label. By default, a name is generated. The name is saved in the data
     /// folder.
     #[arg(long, value_name = "NAME", env = "WEFT_HOST_NAME")]
@@ -74,6 +77,26 @@ pub(crate) struct HostCommand {
 
 /// Runs the host of the data folder `data` with the settings in `file`.
 pub(crate) fn run_from_file(file: &Path, data: &Path, output: Output) -> Result<(), Failure> {
+    run(from_file(file, data)?, output)
+}
+
+/// Checks the flags that a host with the settings in `file` would have, and returns its configuration without a lattice.
+pub(crate) fn check_file(file: &Path, data: &Path) -> Result<Config, Failure> {
+    let host = from_file(file, data)?;
+    let config = Config {
+        allows_nats_without_login: host.allow_nats_without_login,
+        ..host
+            .serving
+            .into_config(Vec::new(), Limits::default(), None, None)
+    };
+
+    config
+        .check()
+        .map_err(|error| Failure::new(Exit::Usage, &error))?;
+    Ok(config)
+}
+
+fn from_file(file: &Path, data: &Path) -> Result<HostCommand, Failure> {
     let usage = |error: clap::Error| Failure::new(Exit::Usage, &error);
     let parse = |flags: &[OsString]| {
         HostCommand::augment_args(clap::Command::new("host")).try_get_matches_from(flags)
@@ -84,12 +107,9 @@ pub(crate) fn run_from_file(file: &Path, data: &Path, output: Output) -> Result<
         file,
         &parse(&flags).map_err(usage)?,
     )?);
-    run(
-        parse(&flags)
-            .and_then(|matches| HostCommand::from_arg_matches(&matches))
-            .map_err(usage)?,
-        output,
-    )
+    parse(&flags)
+        .and_then(|matches| HostCommand::from_arg_matches(&matches))
+        .map_err(usage)
 }
 
 impl HostCommand {
@@ -145,6 +165,7 @@ pub(crate) fn run(host: HostCommand, output: Output) -> Result<(), Failure> {
         .into_config(Vec::new(), Limits::default(), Some(settings), name);
     let mut config = Config {
         commands: host.allow_commands,
+        allows_nats_without_login: host.allow_nats_without_login,
         ..config
     };
     set_purpose(&mut config, host.purpose.as_deref())?;

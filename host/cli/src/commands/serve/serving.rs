@@ -80,6 +80,12 @@ pub(crate) struct Serving {
     /// reloaded without a restart.
     #[arg(long, value_name = "CERT:KEY", help_heading = "Network")]
     admin_tls: Option<CertificateFiles>,
+    /// Serve --admin beyond loopback without --admin-tls. Anybody on the network can then read the access tokens.
+    #[arg(long, help_heading = "Network", hide_short_help = true)]
+    allow_admin_without_tls: bool,
+    /// Accept deploys whose `jwks` is on another machine without TLS. Anybody on the network can then forge tokens.
+    #[arg(long, help_heading = "Network", hide_short_help = true)]
+    allow_jwks_without_tls: bool,
     /// Folder in which the host stores its state, its components and the data of embedded stores.
     #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
     data: PathBuf,
@@ -268,6 +274,9 @@ impl Serving {
             monitor: self.monitor,
             admin: self.admin,
             admin_tls: self.admin_tls,
+            allows_admin_without_tls: self.allow_admin_without_tls,
+            allows_jwks_without_tls: self.allow_jwks_without_tls,
+            allows_nats_without_login: false,
             redirect_http: self.redirect_http,
             trusted_proxies: self.trusted_proxies,
             proxy_guests: self.proxy_guests,

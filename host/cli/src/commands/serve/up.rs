@@ -206,6 +206,8 @@ async fn serve(
 ) -> Result<(), Failure> {
     let mut signals = Signals::new().map_err(|error| Failure::new(Exit::Failed, &error))?;
     let data = DataDir::open_as(&config.data, config.name.as_ref())?;
+    data.note_use(config.purpose == Purpose::Development)
+        .map_err(Failure::io("change", &config.data))?;
 
     let lattice = config.lattice.as_ref();
     let labels = lattice

@@ -136,7 +136,7 @@ async fn outgoing_request_sends_its_body_and_continues_the_trace() {
 }
 
 #[tokio::test]
-async fn span_of_an_outgoing_request_names_the_server_and_hides_the_query() {
+async fn span_of_an_outgoing_request_names_the_server_and_hides_the_path_and_the_query() {
     let server = EchoServer::start().await;
     let there = format!("http://{}", server.address);
     let weft = Weft::app(&app(std::slice::from_ref(&there)), &[]);
@@ -153,7 +153,7 @@ async fn span_of_an_outgoing_request_names_the_server_and_hides_the_query() {
     let attributes = &trace["spans"][1]["attributes"];
     for (key, expected) in [
         ("http.request.method", "GET"),
-        ("url.full", &format!("{there}/prices?REDACTED")),
+        ("url.full", &format!("{there}/REDACTED?REDACTED")),
         ("server.address", "127.0.0.1"),
         ("server.port", &server.address.port().to_string()),
         ("http.response.status_code", "200"),

@@ -16,6 +16,7 @@ const BASE: &str = "
     states: func(numbers: list<u8>) -> result<list<state>, string>;
     transfer: func(payer: string, payee: string) -> result<string, string>;";
 const ORDER: &str = "[{id: 7, state: paid, marks: {late}}]";
+/// Leaves `protectCallers` at its default.
 const PROTECTED: &str = "protectCallers: true";
 
 const NEW_FIELD: [&str; 2] = ["id: u32,", "note: option<string>, id: u32,"];
@@ -34,6 +35,12 @@ fn pay(body: &str, keys: &str) -> AppFile {
 }
 
 fn pay_versions(versions: &[(&str, &str)], keys: &str) -> AppFile {
+    // Without protection, the tests reach the refusals that no setting turns off.
+    let keys = if keys.contains(PROTECTED) {
+        keys.replace(PROTECTED, "")
+    } else {
+        format!("protectCallers: false\n{keys}")
+    };
     let app = AppFile::new(&format!(
         "apiVersion: weft/v1\nname: pay\nactors: {{ charges: {{ component: a.wasm, allowFrom: [book] }} }}\n{keys}"
     ));

@@ -106,7 +106,7 @@ async fn an_app_goes_back_to_earlier_revisions_with_their_components() {
         .cli(&["get", "app", "shop", "--manifest", "--revision", "1"])
         .await;
     assert!(
-        first.contains("redis://:***@127.0.0.1") && !first.contains("hunter2"),
+        first.contains("redis://:${secret:manifest-password-1}@127.0.0.1") && !first.contains("hunter2"),
         "{first}"
     );
 

@@ -457,7 +457,7 @@ mod services {
         let nats = Nats::start("");
         let flags = [&LISTENER[..], &["--controller", "--root-key", &root_key]].concat();
         let imported = Weft::host_with(&nats.url(), "h1", &flags, &authority.environment(), fresh());
-        imported.cli(&["controller", "import", &archive]).await;
+        imported.cli(&["controller", "import", &archive, "--start"]).await;
 
         for host in [
             single_host(&authority, &[], copy_of_folder(data.path())),

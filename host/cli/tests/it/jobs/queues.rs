@@ -239,7 +239,7 @@ async fn host_runs_no_more_jobs_than_the_queue_allows_and_returns_them_when_it_s
 }
 
 #[tokio::test]
-async fn plan_warns_about_stored_jobs_that_would_not_run_and_they_survive_deploys() {
+async fn plan_names_stored_jobs_that_would_not_run_and_they_survive_deploys() {
     let with = Work::with("queue: db").file();
     let without = Work::with("").file();
     let host = start(Work::with("queue: db")).await;
@@ -251,7 +251,8 @@ async fn plan_warns_about_stored_jobs_that_would_not_run_and_they_survive_deploy
     );
     let changed = Work::with("queue: db, retries: 3").file();
     assert!(!warnings(&changed.arg()).await.contains("warning"));
-    host.cli(&["deploy", &without.arg()]).await;
+    host.cli_fails(3, &["deploy", &without.arg()]).await;
+    host.cli(&["deploy", &without.arg(), "--break-callers"]).await;
     host.cli(&["deploy", &with.arg()]).await;
     host.cli(&[
         "sql",

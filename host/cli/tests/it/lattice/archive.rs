@@ -104,12 +104,12 @@ async fn an_exported_lattice_is_served_elsewhere_once_it_has_what_no_archive_can
         changed[at.unwrap()..][..to.len()].copy_from_slice(to.as_bytes());
         let path = folder.path().join("changed.tar").display().to_string();
         std::fs::write(&path, changed).unwrap();
-        let told = refusal(&new.hosts[0], &["controller", "import", &path]).await;
+        let told = refusal(&new.hosts[0], &["controller", "import", &path, "--start"]).await;
         assert!(told.contains(expected), "{told}");
     }
     assert!(!new.cli(&["get", "apps"]).contains("safe"));
 
-    let told = new.cli(&["controller", "import", &file]);
+    let told = new.cli(&["controller", "import", &file, "--start"]);
     for missing in [
         "default/store/values",
         "root keys are missing",
@@ -128,10 +128,18 @@ async fn an_exported_lattice_is_served_elsewhere_once_it_has_what_no_archive_can
 
     // Changes made after the import are overwritten only with `--replace`.
     new.cli(&["deploy", one("more", HELLO).path().to_str().unwrap()]);
-    let told = refusal(&new.hosts[0], &["controller", "import", &file]).await;
+    let told = refusal(&new.hosts[0], &["controller", "import", &file, "--start"]).await;
     assert!(told.contains("--replace"), "{told}");
     assert!(new.cli(&["get", "actors"]).contains("default/more"));
-    let told = new.cli(&["controller", "import", &file, "--replace", "--output", "json"]);
+    let told = new.cli(&[
+        "controller",
+        "import",
+        &file,
+        "--replace",
+        "--output",
+        "json",
+        "--start",
+    ]);
     let told: Value = serde_json::from_str(&told).unwrap();
     assert!(told["replaced"].as_u64() > told["records"].as_u64(), "{told}");
     let missing = &told["missing"];
@@ -168,7 +176,7 @@ mod slow {
             lattice.hosts.remove(0).kill();
             let empty = controller(&lattice, "h1");
             lattice.hosts.insert(0, empty);
-            let mut import = vec!["controller", "import", &file];
+            let mut import = vec!["controller", "import", &file, "--start"];
             if is_newer {
                 let told = refusal(&lattice.hosts[0], &import).await;
                 assert!(told.contains("weft controller restore --from h2"), "{told}");
@@ -214,7 +222,7 @@ mod slow {
         let second = controller(&lattice, "h2");
         lattice.hosts.push(second);
         lattice.wait_for_members(2).await;
-        let import = ["controller", "import", &file, "--replace"];
+        let import = ["controller", "import", &file, "--replace", "--start"];
         eventually("there are two controllers", async || {
             when(lattice.json(&["get", "controllers"]), |listed| {
                 listed["controllers"].as_array().unwrap().len() == 2

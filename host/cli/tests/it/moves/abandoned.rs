@@ -42,7 +42,7 @@ async fn old_settings_return_to_a_copied_store_only_on_request() {
         );
     }
     assert_has(
-        &warnings(&host, &["rollback", "tables", "--to", "1"]).await,
+        &host.cli(&["rollback", "tables", "--to", "1"]).await,
         "db keeps its current store",
     );
     assert_eq!(orders(&host).await, "orders\n1\n");
@@ -66,6 +66,8 @@ async fn old_settings_return_to_a_copied_store_only_on_request() {
     host.cli_fails(3, &["deploy", &old.arg()]).await;
     host.cli(&["deploy", &old.arg(), "--no-copy"]).await;
     host.cli(&["rollback", "tables"]).await;
+    assert_eq!(orders(&host).await, "orders\n0\n");
+    host.cli(&["deploy", &new.arg()]).await;
     host.cli_fails(3, &["deploy", &old.arg()]).await;
     assert_eq!(orders(&host).await, "orders\n1\n");
 
@@ -110,11 +112,18 @@ mod slow {
             put("tables/old", &first.replace("127.0.0.1", "localhost")).await,
             ""
         );
+        let file = old.beside("other", &second);
+        let switch = [
+            "secret",
+            "put",
+            "tables/old",
+            "--from-file",
+            file.to_str().unwrap(),
+        ];
         assert_has(
-            &put("tables/old", &second).await,
-            "points default/tables/db at another store",
+            &host.cli_fails(3, &switch).await,
+            "would no longer reach its data in default/tables/db",
         );
-        put("tables/old", &first).await;
 
         put("tables/new", &second).await;
         host.cli(&["deploy", &new.arg(), "--copy"]).await;

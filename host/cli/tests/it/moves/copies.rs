@@ -92,7 +92,7 @@ async fn keys_pass_through_every_backend_and_replace_what_it_had() {
     let on_nats = store(&at("nats", &nats.url()));
     let host = Weft::app(&on_nats, &[]);
     host.send("PUT", "/tokens/revoked", "valid").await;
-    host.cli(&["deploy", &on_redis.arg()]).await;
+    host.cli(&["deploy", &on_redis.arg(), "--no-copy"]).await;
     host.send("PUT", "/b/k", "kept").await;
     // The server has evicted the index of the bucket.
     redis.cli(&["del", "weft:{default/store/b}:k"]);

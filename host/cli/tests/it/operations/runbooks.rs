@@ -128,6 +128,7 @@ fn each_section_with_a_command_has_a_test() {
     let explanations = [
         "Operations",
         "Recovery",
+        "A manifest is rejected at startup",
         "When a drain fails",
         "Which records are recovered",
         "Files that Weft keeps",

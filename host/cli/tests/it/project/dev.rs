@@ -94,25 +94,45 @@ fn comment_in_the_manifest_reads_no_component() {
 }
 
 #[test]
-fn deploy_warns_only_of_an_edit_that_was_not_built() {
+fn deploy_refuses_only_a_component_that_was_built_from_other_sources() {
     let project = Folder::of(HELLO);
     let host = crate::support::Weft::start(&[], &[]);
-    for (act, warns) in [
-        ("weft build", false),
-        ("touch -t 202001010000 web.wasm", false),
-        ("echo >>src/step", true),
-        ("cp $GUESTS/hello.wasm web.wasm", false),
+    let copy = "cd $(mktemp -d -p .); cp ../app.yaml ../web.wasm* .";
+
+    for (act, is_refused) in [
+        ("weft build".to_owned(), false),
+        ("touch -t 202001010000 web.wasm".to_owned(), false),
+        (format!("{copy}; cp -r ../src ."), false),
+        (format!("{copy}; cp -r ../src .; echo >>src/step"), true),
+        ("echo >>src/step".to_owned(), true),
+        (copy.to_owned(), false),
+        ("cp $GUESTS/config.wasm web.wasm".to_owned(), false),
+        ("weft build; echo >>src/step; rm web.wasm.stamp".to_owned(), false),
     ] {
         let told = project.run(&format!(
-            "{act}; weft deploy app.yaml --data {:?}",
+            "{act}; weft deploy app.yaml --data {:?} || echo failed",
             host.data.path()
         ));
         assert_eq!(
-            told.contains("is newer than the build of web"),
-            warns,
+            told.contains("has changed since the build of web"),
+            is_refused,
             "{act}: {told}"
         );
+        assert_eq!(told.contains("failed"), is_refused, "{act}: {told}");
     }
+}
+
+#[test]
+fn fresh_start_refuses_a_folder_that_another_host_has_used() {
+    let project = Folder::of(HELLO);
+    let data = crate::support::Weft::start(&[], &[]).stop();
+
+    let told = project.fails(&format!(
+        "cp -r {:?} .weft; weft dev --fresh --http 127.0.0.1:0",
+        data.path()
+    ));
+    assert!(told.contains("--fresh has deleted nothing"), "{told}");
+    project.run("test -s .weft/root.key");
 }
 
 mod slow {

@@ -57,7 +57,8 @@ async fn released_archive_and_backups_recover_a_lattice_from_a_total_loss() {
         let args = ["--controller", "--root-key", key.to_str().unwrap()];
         let host = Weft::host(&nats.url(), "h1", &args, Arc::new(tempfile::tempdir().unwrap()));
         let file = |name: &str| release.join(name).display().to_string();
-        host.cli(&["controller", "import", &file("lattice.tar")]).await;
+        host.cli(&["controller", "import", &file("lattice.tar"), "--start"])
+            .await;
         for provider in ["values", "tables", "objects"] {
             let backup = file(&format!("backups/{provider}.tar"));
             let provider = format!("kept/{provider}");

@@ -53,6 +53,13 @@ impl<'a> Comparison<'a> {
         let before = texts(&old["type"]);
         let after = texts(&new["type"]);
         // Without a type, any type is allowed.
+        // A key that has gained other forms keeps its old one as the first.
+        if flow == Flow::In
+            && old["anyOf"].is_null()
+            && let Some(first) = new["anyOf"].get(0)
+        {
+            return self.schema(at, old, first, flow);
+        }
         let fits = match flow {
             Flow::In => after.is_empty() || !before.is_empty() && before.is_subset(&after),
             Flow::Out => before.is_empty() || !after.is_empty() && after.is_subset(&before),

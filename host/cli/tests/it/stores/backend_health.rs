@@ -150,7 +150,8 @@ async fn provider_switches_to_a_changed_address_without_failed_calls() {
     Load::during(4, write, async |load| {
         for app in apps.iter().rev().chain(&apps) {
             load.more(50).await;
-            weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+            weft.cli(&["deploy", app.path().to_str().unwrap(), "--no-copy"])
+                .await;
         }
         load.more(50).await;
     })
@@ -178,7 +179,8 @@ async fn changing_the_backend_under_load_fails_no_call() {
     Load::during(4, write, async |load| {
         for app in [&on_redis, &redb, &on_redis] {
             load.more(30).await;
-            weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+            weft.cli(&["deploy", app.path().to_str().unwrap(), "--no-copy"])
+                .await;
         }
         load.more(30).await;
     })
@@ -192,7 +194,8 @@ async fn changing_the_backend_under_load_fails_no_call() {
     Load::during(4, query, async |load| {
         for app in [&on_postgres, &sqlite, &on_postgres] {
             load.more(30).await;
-            weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+            weft.cli(&["deploy", app.path().to_str().unwrap(), "--no-copy"])
+                .await;
         }
         load.more(30).await;
     })

@@ -178,7 +178,7 @@ mod services {
 
         let nats = Nats::start("");
         let copy = Weft::host(&nats.url(), "h1", &["--controller"], fresh());
-        copy.cli(&["controller", "import", &archive]).await;
+        copy.cli(&["controller", "import", &archive, "--start"]).await;
         let inherited = eventually("the copy lists the backups", async || {
             when(names(&copy, false), |names| names.len() >= 2)
         })

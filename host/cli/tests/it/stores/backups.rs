@@ -333,7 +333,7 @@ mod slow {
         }
         write(host, 2).await;
 
-        let imported = lattice.cli(&["controller", "import", &archive, "--replace"]);
+        let imported = lattice.cli(&["controller", "import", &archive, "--replace", "--start"]);
         assert_has(&imported, "default/kept/tables stays on h3");
         lattice.settle().await;
         assert_eq!((count(host, 1).await, count(host, 2).await), (3, 3));

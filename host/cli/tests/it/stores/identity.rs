@@ -346,7 +346,13 @@ mod slow {
         let host = &recovered.hosts[0];
         saved.restore(host, &[]).await;
         write(host, 2).await;
-        recovered.cli(&["controller", "import", &saved.file("archive"), "--replace"]);
+        recovered.cli(&[
+            "controller",
+            "import",
+            &saved.file("archive"),
+            "--replace",
+            "--start",
+        ]);
         recovered.settle().await;
         assert_eq!((count(host, 1).await, count(host, 2).await), (3, 3));
     }
@@ -366,7 +372,8 @@ mod slow {
         let data = other.hosts.remove(0).stop();
         let host = Weft::host(&other.nats.url(), "h1", &["--controller"], data);
         until_writable(&host, 1).await;
-        host.cli(&["controller", "import", &archive, "--replace"]).await;
+        host.cli(&["controller", "import", &archive, "--replace", "--start"])
+            .await;
         until_each_has(&host, "is not the provider's current data").await;
     }
 

@@ -241,20 +241,6 @@ async fn meet_only_where_both_say_so(backend: &str) {
     assert_eq!(weft.get("/one/own/any/k").await.status, 404);
 }
 
-#[tokio::test]
-async fn deploy_warns_when_a_changed_backend_starts_without_the_old_data() {
-    let app = kv_app("redb");
-    let weft = Weft::app(&app, &[]);
-    app.write(
-        &std::fs::read_to_string(app.path())
-            .unwrap()
-            .replace("redb", "memory"),
-    );
-    let deployed = weft.try_cli(&["deploy", app.path().to_str().unwrap()]).await;
-    let told = String::from_utf8(deployed.stderr).unwrap();
-    assert!(deployed.status.success() && told.contains("--copy"), "{told}");
-}
-
 mod slow {
     use super::*;
 

@@ -4,7 +4,7 @@ use weft_servers::Postgres;
 
 use crate::support::apps::component;
 use crate::support::guests::POSTGRES;
-use crate::support::{AppFile, Weft, assert_has, weft};
+use crate::support::{AppFile, Weft, weft};
 
 fn app(backend: &str) -> AppFile {
     let guest = component(POSTGRES);
@@ -238,26 +238,4 @@ routes:
             "sum=PgValue::Int8(5)"
         );
     }
-}
-
-#[tokio::test]
-async fn a_deploy_warns_of_time_zones_that_do_not_apply() {
-    let server = Postgres::start();
-    let weft = Weft::app(&on(&server), &[]);
-    assert!(!weft.log().contains("time zone"), "{}", weft.log());
-
-    let in_tokyo = format!("{}?options=-cTimeZone%3DAsia/Tokyo", server.url());
-    let changed = app(&format!("postgres, config: {{ url: \"{in_tokyo}\" }}"));
-    let output = weft
-        .try_cli(&[
-            "deploy",
-            &changed.arg(),
-            "--set",
-            "actors.books.env.TZ=Europe/Berlin",
-        ])
-        .await;
-
-    let warnings = String::from_utf8(output.stderr).unwrap();
-    assert_has(&warnings, "has the time zone Asia/Tokyo, but actors use UTC");
-    assert_has(&warnings, "TZ does not change the local time of books");
 }

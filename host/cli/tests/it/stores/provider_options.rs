@@ -211,17 +211,16 @@ async fn changed_limits_of_an_existing_stream_or_container_are_reported() {
     assert!(!warnings(&host, &first).await.contains("instead of"));
 
     let changed = app("maxMiB: 64, maxAgeHours: 720, replicas: 3", "maxBytes: 1MiB");
-    for _ in 0..2 {
-        let said = warnings(&host, &changed).await;
-        for difference in [
-            "the stream weft has `replicas: 1` instead of `replicas: 3`",
-            "a limit of 16MiB instead of `maxMiB: 64`",
-            "an age limit of 168h instead of `maxAgeHours: 720`",
-            "the container c has no limit of its size instead of `maxBytes: 1MiB`",
-        ] {
-            assert_has(&said, difference);
-        }
+    let said = warnings(&host, &changed).await;
+    for difference in [
+        "the stream weft has `replicas: 1` instead of `replicas: 3`",
+        "a limit of 16MiB instead of `maxMiB: 64`",
+        "an age limit of 168h instead of `maxAgeHours: 720`",
+        "the container c has no limit of its size instead of `maxBytes: 1MiB`",
+    ] {
+        assert_has(&said, difference);
     }
+    assert!(!warnings(&host, &changed).await.contains("instead of"));
     host.cli_until(&["get", "conditions"], "instead of `replicas: 3`")
         .await;
 }

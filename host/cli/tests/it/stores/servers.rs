@@ -172,7 +172,11 @@ async fn shop_switches_to_redis_and_postgres_by_its_manifest_alone() {
     let postgres = Postgres::start();
     let embedded = shop::manifest("pricing");
     let moved = embedded
-        .replace("backend: redb", &format!("backend: {}", on_redis(&redis)))
+        .replacen("backend: redb", &format!("backend: {}", on_redis(&redis)), 1)
+        .replace(
+            "backend: redb",
+            &format!("backend: redis, config: {{ url: '{}/1' }}", redis.url()),
+        )
         .replace("backend: sqlite", &format!("backend: {}", on_postgres(&postgres)));
     let embedded = AppFile::new(&embedded);
     let moved = AppFile::new(&moved);
@@ -180,7 +184,7 @@ async fn shop_switches_to_redis_and_postgres_by_its_manifest_alone() {
     let weft = Weft::up(&[embedded.path()], &[], &[], data);
     let order = json!({ "customer": "Ada", "lines": [{ "product": "rug", "quantity": 3 }] }).to_string();
     for file in [embedded.path(), moved.path()] {
-        weft.cli(&["deploy", path(&file)]).await;
+        weft.cli(&["deploy", path(&file), "--no-copy"]).await;
         assert_eq!(weft.send("POST", "/api/seed", "").await.status, 200);
         let placed = weft.send("POST", "/api/orders", order.clone()).await;
         assert_eq!(placed.status, 201, "{}", placed.text());

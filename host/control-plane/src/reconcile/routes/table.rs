@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, HashSet};
 
-use http::{HeaderName, HeaderValue, Method};
 use weft_compose::trigger::route::options::RouteOptions;
 use weft_compose::{ActorName, RouteRecord, Trigger};
 use weft_runtime::callee::Callee;
@@ -56,7 +55,7 @@ impl LoadedRoutes {
             let is_plain = record.options.is_empty()
                 && !speaks_grip
                 && actor.is_none_or(|actor| !guarded.contains(actor));
-            match route(record, target) {
+            match Route::of(record, target) {
                 Ok(route) => built.push(Route {
                     web: (!is_plain).then(|| self.web_route(desired, record, speaks_grip)),
                     ..route
@@ -67,26 +66,4 @@ impl LoadedRoutes {
 
         Routes::new(built)
     }
-}
-
-fn route(record: &RouteRecord, target: Option<Callee>) -> Result<Route, String> {
-    let methods = record.methods.iter().map(|method| method.parse::<Method>());
-    let headers = record.headers.iter().map(|(name, value)| {
-        let name = name.parse::<HeaderName>().map_err(|error| error.to_string())?;
-        let value = value.parse::<HeaderValue>().map_err(|error| error.to_string())?;
-        Ok((name, value))
-    });
-    Ok(Route {
-        host: record.host.clone(),
-        path: record.path.clone(),
-        methods: methods
-            .collect::<Result<_, _>>()
-            .map_err(|error| error.to_string())?,
-        headers: headers.collect::<Result<_, String>>()?,
-        strip_prefix: record.strip_prefix,
-        exact: record.exact,
-        spin_headers: record.spin_headers,
-        target,
-        web: None,
-    })
 }

@@ -251,7 +251,7 @@ async fn record_stopped(
     let running = Running::start(call, Operation::HttpRequest)
         .under(parent)
         .waiting_for(PartKind::Server, super::server(to).into());
-    describe(&running.span, call, method, to);
+    describe(&running.span, method, to);
     let _ = running
         .run(async { Err::<(), _>(RequestFailure { to, error: error() }) })
         .await;

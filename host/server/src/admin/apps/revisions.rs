@@ -137,11 +137,11 @@ async fn deploy_earlier(
     let line = format!("{app} returns to the content of revision {revision}{version}");
     deployed.summary.splice(..0, deployed.changed.then_some(line));
 
-    for name in retained.kept_stores.iter() {
-        deployed.warnings.push(format!(
-            "{name} keeps its current store and settings, because its data was copied after that revision"
-        ));
-    }
+    let kept = retained
+        .kept_stores
+        .iter()
+        .map(|name| format!("{name} keeps its current store and settings"));
+    deployed.summary.extend(kept);
 
     Ok(deployed)
 }

@@ -160,6 +160,10 @@ pub(crate) async fn import(
     let files = homes::ask_hosts(mesh, &admin.services.mover.backups).await;
     let now = admin.services.deployer.progress().desired;
     let archived = Desired::of_entries(&entries, Index(import.index));
+    if !import.no_copy {
+        let checked = admin.services.deployer.check_import(archived.clone()).await;
+        checked.map_err(|error| Problem::of_change(&error, ""))?;
+    }
     let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);
     let (mut entries, mut notes) =
         adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
@@ -333,6 +337,7 @@ mod tests {
 
     fn import(replace: bool) -> Import {
         Import {
+            no_copy: false,
             store: "archived".to_owned(),
             index: 7,
             records: Vec::new(),

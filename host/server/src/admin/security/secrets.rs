@@ -102,6 +102,7 @@ pub(crate) async fn put(
         version,
         key,
         sealed,
+        no_copy,
         by,
     } = request;
     let by = sender.with_note(by.as_deref());
@@ -130,7 +131,7 @@ pub(crate) async fn put(
             .map_err(|error| Problem::from(&error))?;
 
         let _permit = admin.confine_secret(&scope, &record).await?;
-        let put = admin.services.deployer.put_secret(&record).await;
+        let put = admin.services.deployer.put_secret(&record, no_copy).await;
         put.map_err(|error| Problem::of_change(&error, ""))
     };
 

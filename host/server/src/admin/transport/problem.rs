@@ -93,6 +93,7 @@ impl Problem {
                 (StatusCode::CONFLICT, "conflict")
             }
             DeployError::Abandoned { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "abandoned-store"),
+            DeployError::LeavesData(_) => (StatusCode::UNPROCESSABLE_ENTITY, "leaves-data"),
             DeployError::NoRevision { .. } => (StatusCode::NOT_FOUND, "unknown-revision"),
             DeployError::Commit(CommitError::TooLarge { .. } | CommitError::EmptyKey) => {
                 (StatusCode::UNPROCESSABLE_ENTITY, "too-large")

@@ -57,7 +57,7 @@ pub(crate) struct Dev {
     /// Open the app in a browser once it is served.
     #[arg(long)]
     open: bool,
-    /// Delete the project's .weft folder, including all stored data, before starting.
+    /// Delete the project's .weft folder, including all stored data, before starting. A folder that `weft up` has used is refused.
     #[arg(long)]
     fresh: bool,
     /// Replace the actor or custom provider NAME with a component or a file of canned responses; may be repeated. For an actor of
@@ -76,7 +76,14 @@ pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
 
     let data = project.path(".weft");
     if dev.fresh {
-        let _unused_by_others = DataDir::open(&data)?;
+        let unused_by_others = DataDir::open(&data)?;
+        if !unused_by_others.is_disposable() {
+            let text = format!(
+                "--fresh has deleted nothing, because {} may have the data of `weft up` or `weft host`: move that folder away, or delete it yourself",
+                data.display()
+            );
+            return Err(Failure::text(Exit::Input, text));
+        }
         std::fs::remove_dir_all(&data).map_err(Failure::io("delete", &data))?;
     }
 

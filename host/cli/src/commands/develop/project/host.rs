@@ -304,7 +304,7 @@ impl LocalHost {
             if self.secrets.get(&full) != Some(&value) {
                 let secret = Secret::new(value.clone().into_bytes())
                     .map_err(|error| Failure::new(Exit::Input, &error))?;
-                secret::store(&self.client, &full, &secret, None, Some(BY))?;
+                secret::store(&self.client, &full, &secret, None, Some(BY), false)?;
                 self.secrets.insert(full, value);
             }
         }

@@ -165,8 +165,11 @@ pub(in crate::commands::operate) struct Report {
 pub(in crate::commands::operate) fn import(
     client: &AdminClient,
     archive: &Archive,
-    replace: bool,
-    is_paused: bool,
+    ImportFlags {
+        replace,
+        is_paused,
+        no_copy,
+    }: ImportFlags,
     output: Output,
 ) -> Result<Report, Failure> {
     let mut records = archive.records.clone();
@@ -181,6 +184,7 @@ pub(in crate::commands::operate) fn import(
         index: archive.about.index,
         records: Vec::new(),
         replace,
+        no_copy,
         dry_run: true,
     };
     // Do a dry run first, so that no components are uploaded for an import that would be rejected.
@@ -256,7 +260,17 @@ pub(in crate::commands::operate) fn import_once(
     } else {
         // A surviving host is always ahead of the backup, if only by the note that the backup was made.
         let replaces_copies = present.is_empty();
-        import(client, archive, replaces_copies, false, output)?.missing
+        import(
+            client,
+            archive,
+            ImportFlags {
+                replace: replaces_copies,
+                is_paused: false,
+                no_copy: true,
+            },
+            output,
+        )?
+        .missing
     };
     Ok(Missing {
         stores: Vec::new(),
@@ -449,6 +463,14 @@ impl Missing {
 
         lines
     }
+}
+
+/// The flags of `weft controller import`.
+#[derive(Clone, Copy)]
+pub(in crate::commands::operate) struct ImportFlags {
+    pub(super) replace: bool,
+    pub(super) is_paused: bool,
+    pub(super) no_copy: bool,
 }
 
 #[cfg(test)]

@@ -64,13 +64,8 @@ fn resume_https(client: &AdminClient) -> Result<Option<String>, Failure> {
         return Ok(None);
     };
 
-    let option = if request.redirect_http {
-        " --redirect-http"
-    } else {
-        ""
-    };
     Ok(Some(format!(
-        "No certificate is renewed until `weft https enable{option}` succeeds, which has failed: {}",
+        "No certificate is renewed until `weft https enable` succeeds, which has failed: {}",
         failure.message
     )))
 }

@@ -7,8 +7,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use weft_api::{Changed, Host, Hosts, NamedHost, ops};
+use weft_api::{ConditionKind, Conditions};
 use weft_compose::HostName;
 use weft_compose::release::Release;
+use weft_control_plane::mesh::JoinError;
 use weft_machine::folder::{MemberFolder, Membership};
 use weft_machine::port::{Client, patiently};
 
@@ -27,6 +29,7 @@ const OWN_CORDON: &str = "upgrading";
 pub(super) fn run(output: Output) -> Result<(), Failure> {
     let data = Path::new(SERVICE_DATA);
     check_versions(data)?;
+    check_flags(data)?;
 
     let folder = MemberFolder::of(data);
     let Some(member) = folder
@@ -83,6 +86,41 @@ fn check_versions(data: &Path) -> Result<(), Failure> {
         Release::OLDEST
     );
     Err(Failure::text(Exit::Failed, text))
+}
+
+/// Fails if the new version would refuse the settings with which the service runs.
+fn check_flags(data: &Path) -> Result<(), Failure> {
+    let file = Path::new(service::SETTINGS);
+    if !file.exists() || property("ActiveState") != "active" {
+        return Ok(());
+    }
+    let refused = |why: &str| {
+        let text = format!(
+            "{why}\nThis machine keeps running the old version, but the installed version would refuse to start. Correct that, and run \
+             `sudo dpkg --configure weft`. Flags are set in {}, without their dashes.",
+            service::SETTINGS
+        );
+        Failure::text(Exit::Failed, text)
+    };
+
+    let config =
+        crate::commands::serve::host::check_file(file, data).map_err(|failure| refused(&failure.message))?;
+    let has_open_nats = || {
+        let found: Conditions = AdminClient::new(data)
+            .ok()?
+            .send(&ops::LIST_CONDITIONS.request())
+            .ok()?;
+        Some(
+            found
+                .conditions
+                .iter()
+                .any(|condition| condition.kind == ConditionKind::NatsLogin),
+        )
+    };
+    if !config.allows_nats_without_login && has_open_nats() == Some(true) {
+        return Err(refused(&JoinError::NoLogin.to_string()));
+    }
+    Ok(())
 }
 
 /// Whether the process of the service was started from the same file as this process.

@@ -96,9 +96,9 @@ async fn kept_file_follows_the_declarations_of_its_own_revision() {
 
 #[tokio::test]
 async fn script_that_another_route_guarded_is_never_served_as_a_kept_file() {
-    let routes = "{ files: dist }, { files: dist/admin, path: /admin, jwt: { issuer: i, jwks: 'http://127.0.0.1:1' } }";
+    let routes = "{ files: dist }, { files: dist/admin, path: /admin, jwt: { issuer: i, audience: a, jwks: 'http://127.0.0.1:1' } }";
     let guarded = site(routes);
-    let open = site("{ files: dist }");
+    let open = site("{ files: dist, jwt: none }");
     guarded.beside("dist/admin/report.js", "secret");
     guarded.beside("dist/new.js", "public");
     // The host fetches the keys from its own site. This key is the example of RFC 8037.
@@ -218,7 +218,7 @@ async fn rules_of_a_site_apply_to_its_files_however_they_were_saved() {
 }
 
 #[tokio::test]
-async fn stored_files_with_rules_that_no_deploy_has_compiled_stay_plain_files() {
+async fn stored_files_with_rules_that_no_deploy_has_compiled_are_refused() {
     let app = site("");
     let weft = Weft::up(&[], &[], &[], tempfile::tempdir().unwrap().into());
     let folder = app.beside("dist/_redirects", "/ /elsewhere").with_file_name("");
@@ -228,10 +228,11 @@ async fn stored_files_with_rules_that_no_deploy_has_compiled_stay_plain_files() 
         .find(|word| word.starts_with("sha256:"))
         .unwrap();
     assert_has(
-        &deploy(&weft, &site(&format!("{{ files: '{digest}' }}"))).await,
-        "_redirects is served as a file",
+        &weft
+            .cli_fails(3, &["deploy", &site(&format!("{{ files: '{digest}' }}")).arg()])
+            .await,
+        "_redirects would be served as a file",
     );
-    assert_eq!(weft.get("/").await.text(), "page");
 }
 
 #[tokio::test]

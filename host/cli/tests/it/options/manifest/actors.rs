@@ -148,11 +148,11 @@ routes: [{{ actor: front }}]
 }
 
 #[test]
-fn schedule_makes_up_for_a_missed_run_only_if_it_says_so() {
+fn schedule_makes_up_for_a_missed_run_unless_it_says_otherwise_or_was_stored_without_the_key() {
     let last: Timestamp = "2030-01-01T00:00:00Z".parse().unwrap();
     let now: Timestamp = "2030-01-03T12:00:00Z".parse().unwrap();
 
-    for (keys, runs) in [("", false), ("missed: skip", false), ("missed: run", true)] {
+    for (keys, runs) in [("", true), ("missed: skip", false), ("missed: run", true)] {
         let text = format!(
             "
 apiVersion: weft/v1
@@ -167,5 +167,15 @@ schedules: [{{ actor: job, every: '@daily', call: GET /run, {keys} }}]"
 
         let tick = schedule.timetable().unwrap().due(last, now).unwrap();
         assert_eq!(tick.runs, runs, "{keys}");
+
+        let retained = weft_compose::manifest::parse_retained("retained", &text).unwrap();
+        assert_eq!(retained.triggers == manifest.triggers, !keys.is_empty(), "{keys}");
+        assert!(manifest.protect_callers && !retained.protect_callers);
+        for written in [manifest, retained] {
+            assert_eq!(
+                weft_compose::parse("a", &written.to_yaml()).unwrap().triggers,
+                written.triggers
+            );
+        }
     }
 }

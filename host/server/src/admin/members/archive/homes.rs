@@ -164,7 +164,7 @@ fn reverted_store(record: &ProviderRecord, deployed: &ProviderRecord) -> Option<
     (!here.has_same_data(&BackendConfig::of(record))).then(|| {
         format!(
             "{name} reverts to the archive's settings for {}; data written since it was switched to {} stays \
-             in the newer store. To use that data again, deploy the newer manifest without --copy",
+             in the newer store. To use that data again, deploy the newer manifest with --no-copy",
             record.backend, deployed.backend
         )
     })

@@ -4,16 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use weft_compose::fault::Collector;
-use weft_compose::{FaultKind, Manifest};
+use weft_compose::{FaultKind, Faults, Manifest};
 use weft_runtime::artifact::lazy::LazyComponent;
 
-use super::DeployError;
-
 /// Rejects the variables that a component has missed during its build, because each of its calls would fail.
-pub(super) fn check(
-    manifest: &Manifest,
-    components: &BTreeMap<String, Arc<LazyComponent>>,
-) -> Result<(), DeployError> {
+pub fn check(manifest: &Manifest, components: &BTreeMap<String, Arc<LazyComponent>>) -> Result<(), Faults> {
     let mut faults = Collector::new(manifest.file.clone());
 
     for (name, actor) in &manifest.actors {
@@ -36,16 +31,5 @@ pub(super) fn check(
         }
     }
 
-    faults.finish(Some(())).map_err(DeployError::Faults)
-}
-
-/// Warnings about actors whose variable `TZ` names another zone than UTC.
-pub(super) fn time_zone_warnings(manifest: &Manifest) -> impl Iterator<Item = String> {
-    let in_other_zones = manifest
-        .actors
-        .iter()
-        .filter(|(_, actor)| actor.asks_for_time_zone());
-    in_other_zones.map(|(name, _)| {
-        format!("the variable TZ does not change the local time of {name}, which is always UTC: name the zone in the code")
-    })
+    faults.finish(Some(()))
 }

@@ -10,7 +10,8 @@ use tokio::time::{sleep, timeout};
 use weft_capabilities::sql::{SqlError, SqlValue};
 use weft_capabilities::{BlobError, BlobStore, Bucket, Container, KeyValue, KeyValueError, Sql, error_chain};
 use weft_compose::ProviderName;
-use weft_providers::Backend;
+
+use crate::Backend;
 
 /// How long both stores may take to answer.
 const TIME_MAX: Duration = Duration::from_secs(10);

@@ -196,7 +196,7 @@ fn check_imports<'a>(
 
 /// Rejects an import whose calls would fail. Moved parameters, and a case that another app lacks, are left to the review of a
 /// deploy, because a link that already runs with them must stay deployable.
-pub(super) fn check_import(import: &Interface, target: Exporter<'_>, is_own_app: bool) -> Result<(), String> {
+pub fn check_import(import: &Interface, target: Exporter<'_>, is_own_app: bool) -> Result<(), String> {
     let misfits = InterfaceFit::of(import, target).misfits();
     let fails = |misfit: &Misfit| {
         misfit.severity == Severity::AllCallsFail || is_own_app && misfit.severity == Severity::SomeCallsFail
@@ -207,7 +207,7 @@ pub(super) fn check_import(import: &Interface, target: Exporter<'_>, is_own_app:
 }
 
 /// Applies `check` to each import that is linked to a custom provider.
-pub(super) fn custom_links(
+pub fn custom_links(
     manifest: &Manifest,
     components: &BTreeMap<String, &Description>,
     faults: &mut Collector,
@@ -234,7 +234,7 @@ pub(super) fn custom_links(
 }
 
 /// Checks an import against the functions of a deployed provider, which are `None` if the provider does not exist.
-pub(super) fn check_custom(import: &Interface, provider: Option<&Exports>) -> Result<(), String> {
+pub fn check_custom(import: &Interface, provider: Option<&Exports>) -> Result<(), String> {
     match provider {
         None => Err("that provider is not deployed".to_owned()),
         Some(exports) if exports.is_empty() => {
@@ -284,7 +284,7 @@ fn unlinked(actor: &str, import: &str, target: &str) -> String {
     )
 }
 
-pub(super) fn unselectable_link(actor: &str, link: &LinkKey) -> String {
+pub fn unselectable_link(actor: &str, link: &LinkKey) -> String {
     format!(
         "actor `{actor}` does not import {}, so it can't select the named link {link}: leave out `#{}`",
         weft_engine::component::description::LINK_CHOICE,
@@ -293,11 +293,11 @@ pub(super) fn unselectable_link(actor: &str, link: &LinkKey) -> String {
 }
 
 /// Whether a request selects this link by the host in its address, without `wasmcloud:bus`.
-pub(super) fn is_selected_by_host(link: &LinkKey, target: &LinkTarget) -> bool {
+pub fn is_selected_by_host(link: &LinkKey, target: &LinkTarget) -> bool {
     link.is_http() && matches!(target, LinkTarget::Actor { .. })
 }
 
-pub(super) fn no_http_handler(actor: &str, target: &ActorName) -> String {
+pub fn no_http_handler(actor: &str, target: &ActorName) -> String {
     format!("{actor} can't send HTTP requests to {target}, which exports no HTTP handler")
 }
 

@@ -1,0 +1,121 @@
+//! Finds the settings that would give wrong results, mix data or open access, as far as the manifest alone shows them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use weft_compose::credentials::HIDDEN;
+use weft_compose::fault::Collector;
+use weft_compose::manifest::Provider;
+use weft_compose::{Capability, FaultKind, LinkTarget, Manifest, ProviderName};
+
+/// Finds the dangers that no flag of a host allows.
+pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
+    let mut push = |span, text: String| faults.push(span, || FaultKind::Found(text));
+    let hidden = |owner: &str, what: &str| {
+        format!(
+            "{owner} has `{HIDDEN}` in {what}, with which Weft hides a value when it prints a manifest: put the real value there, or refer to a secret"
+        )
+    };
+
+    for (name, actor) in &manifest.actors {
+        let settings = actor
+            .config
+            .iter()
+            .chain(&actor.env)
+            .map(|(key, value)| (key.as_str(), value));
+        let values = settings.chain(actor.args.iter().map(|value| ("args", value)));
+        for (key, _) in values.filter(|(_, value)| *value == HIDDEN) {
+            push(
+                actor.name.span,
+                hidden(&format!("the actor `{name}`"), &format!("`{key}`")),
+            );
+        }
+        if actor.asks_for_time_zone() {
+            let text = format!(
+                "the variable TZ cannot change the local time of `{name}`, which is always UTC: remove the variable, and name the zone in the code"
+            );
+            push(actor.name.span, text);
+        }
+    }
+
+    for (name, provider) in &manifest.providers {
+        let options = provider
+            .config
+            .iter()
+            .filter(|(_, value)| value.contains(HIDDEN))
+            .map(|(key, _)| key.as_str());
+        let commands = provider.command.iter().filter(|command| {
+            command
+                .args
+                .iter()
+                .chain(command.env.values())
+                .any(|value| value == HIDDEN)
+        });
+        for key in options.chain(commands.map(|_| "command")) {
+            push(
+                provider.name.span,
+                hidden(&format!("the provider `{name}`"), &format!("`{key}`")),
+            );
+        }
+    }
+
+    for declared in &manifest.triggers {
+        let jwt = declared
+            .trigger
+            .as_route()
+            .and_then(|route| route.options.jwt.as_ref());
+        if jwt.is_some_and(|jwt| jwt.audience.is_empty() && jwt.claims.is_empty()) {
+            let text = "this `jwt` would accept the issuer's tokens for any other app: add `audience`, or name your client in `claims`";
+            push(declared.actor, text.to_owned());
+        }
+    }
+}
+
+/// Finds the routes that would fetch their keys from another machine without TLS.
+pub fn of_keys_without_tls(manifest: &Manifest, faults: &mut Collector) {
+    for declared in &manifest.triggers {
+        let jwt = declared
+            .trigger
+            .as_route()
+            .and_then(|route| route.options.jwt.as_ref());
+        let is_plain = |url: &str| !url.to_ascii_lowercase().starts_with("https:");
+        if jwt.is_some_and(|jwt| {
+            is_plain(&jwt.jwks) && !jwt.server().is_some_and(|(host, _)| is_loopback(host))
+        }) {
+            let text = "anybody on the network could replace the keys at this `jwks`, and then sign tokens: use https, or start the controllers with --allow-jwks-without-tls";
+            faults.push(declared.actor, || FaultKind::Found(text.to_owned()));
+        }
+    }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost"
+        || host
+            .trim_matches(['[', ']'])
+            .parse()
+            .is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+/// Whether links to both providers could reach the same keys or objects of the app, if the providers had one store.
+pub fn may_share_keys(manifest: &Manifest, one: &Provider, other: &Provider) -> bool {
+    let buckets = |provider: &ProviderName| {
+        let links = manifest.actors.values().flat_map(|actor| actor.links.values());
+        BTreeSet::from_iter(links.filter_map(|link| match &link.target.value {
+            LinkTarget::Provider {
+                name,
+                bucket,
+                shared: false,
+            } if name == provider => Some(bucket.clone()),
+            _ => None,
+        }))
+    };
+    let [own, others] = [one, other].map(|provider| buckets(&provider.name.value));
+
+    // A link without `bucket` reaches every bucket.
+    let overlap = |own: &Option<String>| {
+        others
+            .iter()
+            .any(|other| own.is_none() || other.is_none() || own == other)
+    };
+    matches!(one.capability, Capability::KeyValue | Capability::BlobStore) && own.iter().any(overlap)
+}

@@ -1,0 +1,102 @@
+//! Finds the password in an option of a provider, so that a deploy can seal it.
+
+use percent_encoding::percent_decode_str;
+use weft_compose::credentials::{self, HIDDEN};
+use weft_compose::secret::{Template, encode_for_url};
+
+/// The part of an option's text that a secret replaces.
+#[derive(Debug, PartialEq)]
+pub struct Password {
+    /// The text before it.
+    pub before: String,
+    /// The value of the secret.
+    pub value: String,
+    /// The text after it.
+    pub after: String,
+}
+
+impl Password {
+    /// Finds the only credential in a URL, so that the address stays readable. Otherwise the whole text is the secret.
+    pub fn find(option: &str, text: &str) -> Option<Result<Self, &'static str>> {
+        let shown = credentials::shown(option, text);
+        // The checks of the deploy reject a manifest that was printed without its passwords.
+        if shown == text || text.contains(HIDDEN) {
+            return None;
+        }
+
+        let in_url = shown.split_once(HIDDEN).and_then(|(before, after)| {
+            let encoded = text.strip_circumfix(before, after)?;
+            let value = percent_decode_str(encoded).decode_utf8().ok()?.into_owned();
+            let is_url = format!("{before}${{secret:a}}{after}")
+                .parse::<Template>()
+                .is_ok()
+                && !before.is_empty();
+            (is_url && encode_for_url(&value) == encoded).then(|| Self {
+                before: before.to_owned(),
+                value,
+                after: after.to_owned(),
+            })
+        });
+
+        let whole = || {
+            let template = text.parse::<Template>().map_err(drop)?;
+            let value = template.expand(|_| Err(()))?;
+            Ok(Self {
+                before: String::new(),
+                value,
+                after: String::new(),
+            })
+        };
+        let mixed =
+            |()| "which cannot be sealed beside a reference to a secret: put the whole value into one secret";
+        Some(in_url.map_or_else(whole, Ok).map_err(mixed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sealed_option_shows_no_credential_and_expands_to_its_text() {
+        for (option, text, keeps_address) in [
+            ("url", "postgres://app:sesame@db/shop?sslmode=require", true),
+            ("url", "redis://:s%40same@cache", true),
+            ("url", "nats://sesame@one", true),
+            ("url", "redis://:ses!me@cache", false),
+            ("url", "nats://a:sesame@one nats://a:sesame@two", false),
+            ("url", "host=db password=sesame", false),
+            ("token", "ses$${ame", false),
+        ] {
+            let Password { before, value, after } = Password::find(option, text).unwrap().unwrap();
+            let sealed = format!("{before}${{secret:a}}{after}");
+            assert_eq!(
+                (Password::find(option, &sealed), !before.is_empty()),
+                (None, keeps_address),
+                "{text}"
+            );
+
+            let expanded = sealed
+                .parse::<Template>()
+                .unwrap()
+                .expand(|_| Ok::<_, ()>(value.as_str()));
+            assert_eq!(expanded.unwrap(), text.replace("$${", "${"));
+        }
+    }
+
+    #[test]
+    fn option_without_a_credential_stays_and_a_mixed_one_is_refused() {
+        for text in [
+            "postgres://app@db/shop",
+            "redis://:${secret:a}@cache",
+            "${secret:a}",
+        ] {
+            assert_eq!(Password::find("url", text), None);
+        }
+        assert!(
+            Password::find("url", "nats://a:ses!me@${secret:host}")
+                .unwrap()
+                .is_err()
+        );
+    }
+}
