@@ -212,6 +212,12 @@ pub fn is_reference(text: &str) -> bool {
     source.is_some_and(|source| source.parse::<SecretSource>().is_ok())
 }
 
+/// Whether `text` refers to a secret anywhere.
+pub fn has_reference(text: &str) -> bool {
+    text.parse::<Template>()
+        .is_ok_and(|template| template.sources().next().is_some())
+}
+
 /// Percent-encodes a value for a URL. The caller must protect the result as it protects the value.
 pub fn encode_for_url(value: &str) -> String {
     let mut out = String::with_capacity(3 * value.len());

@@ -17,9 +17,6 @@ const within = (sql, runs) => [
 // Each case has the queries of a client, and what the link gets. Calls are in lower case, and so are the client's errors.
 const CASES = [
   ...[
-    ["SELECT pg_advisory_lock(1)", false, false],
-    ["select PG_TRY_ADVISORY_LOCK_SHARED (1) AS drop", false, false],
-    ["SELECT pg_advisory_xact_lock(1)", true, true],
     ["CREATE TEMP TABLE t (n int)", false, false],
     ["create /* first */ local temporary table t (n int)", false, false],
     ["CREATE TEMP TABLE t (n int) ON COMMIT DROP", false, true],

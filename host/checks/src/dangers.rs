@@ -60,11 +60,18 @@ pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
     }
 
     for declared in &manifest.triggers {
-        let jwt = declared
-            .trigger
-            .as_route()
-            .and_then(|route| route.options.jwt.as_ref());
-        if jwt.is_some_and(|jwt| jwt.audience.is_empty() && jwt.claims.is_empty()) {
+        let Some(route) = declared.trigger.as_route() else {
+            continue;
+        };
+        if let Some(text) = route.fault() {
+            push(declared.actor, text);
+        }
+        if route
+            .options
+            .jwt
+            .as_ref()
+            .is_some_and(|jwt| jwt.audience.is_empty() && jwt.claims.is_empty())
+        {
             let text = "this `jwt` would accept the issuer's tokens for any other app: add `audience`, or name your client in `claims`";
             push(declared.actor, text.to_owned());
         }

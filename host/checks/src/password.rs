@@ -1,8 +1,21 @@
-//! Finds the password in an option of a provider, so that a deploy can seal it.
+//! Finds the password in an option of a provider or in a variable, so that a deploy can seal it.
 
 use percent_encoding::percent_decode_str;
 use weft_compose::credentials::{self, HIDDEN};
-use weft_compose::secret::{Template, encode_for_url};
+use weft_compose::secret::{Template, encode_for_url, has_reference};
+
+/// A variable whose name ends like this has a credential as its whole value.
+const SECRET_VARIABLES: [&str; 9] = [
+    "PASSWORD",
+    "PASSWD",
+    "SECRET",
+    "TOKEN",
+    "API_KEY",
+    "ACCESS_KEY",
+    "SECRET_KEY",
+    "PRIVATE_KEY",
+    "SIGNING_KEY",
+];
 
 /// The part of an option's text that a secret replaces.
 #[derive(Debug, PartialEq)]
@@ -16,6 +29,21 @@ pub struct Password {
 }
 
 impl Password {
+    /// Finds a credential in a variable. Its value can be any text, so only its name or a URL reveals one.
+    pub fn of_variable(name: &str, text: &str) -> Option<Result<Self, &'static str>> {
+        let name = name.to_ascii_uppercase();
+        let is_credential = SECRET_VARIABLES.iter().any(|end| name.ends_with(end))
+            && !text.is_empty()
+            && !has_reference(text);
+        let is_url = text.contains("://") && !text.contains(char::is_whitespace);
+
+        match (is_credential, is_url) {
+            (true, _) => Self::find("password", text),
+            (false, true) => Self::find("url", text),
+            (false, false) => None,
+        }
+    }
+
     /// Finds the only credential in a URL, so that the address stays readable. Otherwise the whole text is the secret.
     pub fn find(option: &str, text: &str) -> Option<Result<Self, &'static str>> {
         let shown = credentials::shown(option, text);
@@ -81,6 +109,23 @@ mod tests {
                 .unwrap()
                 .expand(|_| Ok::<_, ()>(value.as_str()));
             assert_eq!(expanded.unwrap(), text.replace("$${", "${"));
+        }
+    }
+
+    #[test]
+    fn variable_is_sealed_only_if_its_name_or_its_url_shows_a_credential() {
+        for (name, text, sealed) in [
+            ("DB_PASSWORD", "sesame", Some("sesame")),
+            ("api_token", "a b", Some("a b")),
+            ("DATABASE_URL", "postgres://app:sesame@db/shop", Some("sesame")),
+            ("DB_PASSWORD", "", None),
+            ("DB_PASSWORD", "${secret:a}", None),
+            ("PASSWORD_LENGTH", "8", None),
+            ("SENDER", "shop@example.com", None),
+            ("ORIGIN", "https://example.com/a?b=c", None),
+        ] {
+            let found = Password::of_variable(name, text).map(|found| found.unwrap().value);
+            assert_eq!(found.as_deref(), sealed, "{name}={text}");
         }
     }
 

@@ -371,3 +371,23 @@ pub(crate) fn remove_agent_of_host(headers: &mut http::HeaderMap) {
         headers.remove(USER_AGENT);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_host_may_name_itself_a_schedule_or_a_probe() {
+        for (agents, stays) in [
+            (&["curl/8"][..], true),
+            (&["weft-schedule"], false),
+            (&["Weft-Probe/1"], false),
+            (&["curl/8", "weft-schedule"], false),
+        ] {
+            let mut headers =
+                http::HeaderMap::from_iter(agents.iter().map(|agent| (USER_AGENT, agent.parse().unwrap())));
+            remove_agent_of_host(&mut headers);
+            assert_eq!(headers.contains_key(USER_AGENT), stays, "{agents:?}");
+        }
+    }
+}

@@ -14,12 +14,10 @@ export function refuseHiding(transaction: Transaction): void {
 }
 
 /**
- * The host resets a connection after each transaction, so later statements would silently miss such a lock or table.
+ * The host resets a connection after each transaction, so later statements would silently miss such a table.
  * Returns whether the statement creates a temporary object that the client may expect after its transaction.
  */
 export function refuseSessionState({ text, tokens }: Statement, isInTransaction: boolean): boolean {
-  if (/\bpg_(try_)?advisory_lock(_shared)?\s*\(/i.test(text))
-    throw new Error("this lock would not last: take it with pg_advisory_xact_lock in a transaction");
   if (!/\b(pg_)?temp/i.test(text)) return false;
 
   const words = tokens.map((token) => token.text).join(" ");

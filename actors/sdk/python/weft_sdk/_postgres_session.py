@@ -191,8 +191,8 @@ class Session:
         if self.has_failed and not (verb == "ROLLBACK" and "TO" in statement.words):
             raise lookup("25P02")("current transaction is aborted, commands ignored until end of transaction block")
         if statement.needs_session(self.is_in_transaction):
-            advice = "use pg_advisory_xact_lock, or a table with ON COMMIT DROP, in a transaction"
-            raise NotSupportedError(f"a lock or a temporary table would not outlast its transaction: {advice}")
+            advice = "create it with ON COMMIT DROP in a transaction"
+            raise NotSupportedError(f"a temporary table would not outlast its transaction: {advice}")
 
         if not statement.has_rows:
             changed = self._execute(text, params)

@@ -5,7 +5,6 @@ import re
 QUOTED = r"""(?<!\w)[eE]'(?:\\.|''|[^'\\])*'|'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|(\$(?:[a-zA-Z_]\w*)?\$).*?\1"""
 _TOKEN = re.compile(QUOTED + r"|[\w$]+|[();.]", re.DOTALL)
 _COMMANDS = ("SELECT", "VALUES", "TABLE", "INSERT", "UPDATE", "DELETE", "MERGE")
-_LOCK = re.compile(r"\bpg_(try_)?advisory_lock(_shared)?\s*\(", re.IGNORECASE)
 _TEMPORARY_TABLE = re.compile(r"CREATE (GLOBAL |LOCAL )?TEMP(ORARY)? ")
 _OTHER_TEMPORARY = re.compile(
     r"^CREATE (OR REPLACE TEMP(ORARY)? |.*\bPG_TEMP \.)"
@@ -36,10 +35,8 @@ class Statement:
         return self.verb in ("CALL", "EXPLAIN", "SHOW") or self.verb in _COMMANDS and not self._has("INTO")
 
     def needs_session(self, is_in_transaction: bool) -> bool:
-        """Whether a later statement would miss the lock or the table. tests/postgres-sessions.js has the cases."""
+        """Whether a later statement would miss the temporary table. tests/postgres-sessions.js has the cases."""
         words = " ".join(self.words)
-        if _LOCK.search(self.text):
-            return True
         if _TEMPORARY_TABLE.match(words):
             return not (is_in_transaction and " ON COMMIT DROP" in words)
         return not is_in_transaction and self.is_temporary

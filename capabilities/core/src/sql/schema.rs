@@ -99,6 +99,18 @@ pub enum MigrationError {
          necessary. If they are all new, or are safe to repeat, use `--skipped-migrations run` instead. If only some are new, record the others first, and add the new files afterwards"
     )]
     NoHistory,
+    /// The database was set up by a version of Weft that skipped these files.
+    #[error(
+        "{0} did not run, because an earlier version of Weft skipped these files: `weft deploy --skipped-migrations run` runs them, \
+         and `--skipped-migrations record` records them as done if their changes were made in another way"
+    )]
+    Skipped(String),
+    /// An earlier version of Weft did not recognize the undo section of these files.
+    #[error(
+        "an earlier version of Weft read {0} differently, and may have run the undo (down) section too: check the schema, repair \
+         it in a new migration file, and deploy once with `--skipped-migrations record`"
+    )]
+    Misread(String),
     /// A file has run under another name.
     #[error("the migration {0} has already run as {1}: rename the file back to that name")]
     Renamed(String, String),

@@ -1,5 +1,5 @@
-//! Finds the options of a route that cannot work together in a browser. Released manifests have such pairs, so they are only
-//! warnings. `observability/console/tests/web/pairs.js` runs all pairs.
+//! Finds the options of a route that cannot work together. A pair that fails for every client is a fault, and one that only
+//! fails in browsers is a warning. `observability/console/tests/web/pairs.js` runs all pairs.
 
 use super::RouteRecord;
 use super::guards::LimitKey;
@@ -33,6 +33,38 @@ impl RouteRecord {
         conflicts.map(move |conflict| format!("{self}: {conflict}"))
     }
 
+    /// Why the route can give no client a right answer.
+    #[must_use]
+    pub fn fault(&self) -> Option<String> {
+        let options = &self.options;
+        if options.files.is_some() && self.lacks_get() {
+            return Some("`methods` lacks GET, so none of the `files` can be read: add GET".to_owned());
+        }
+        if options
+            .jwt
+            .as_ref()
+            .is_some_and(|jwt| jwt.audience.is_empty() && jwt.claims.contains_key("aud"))
+        {
+            return Some(
+                "no token can pass, because `claims` requires `aud`: name its values in `audience` instead"
+                    .to_owned(),
+            );
+        }
+
+        let unknown = options
+            .redirect
+            .as_ref()?
+            .parameters()
+            .find(|name| !self.has_parameter(name))?;
+        Some(format!(
+            "the `redirect` contains :{unknown}, but `path` has no such segment: correct the name, or write the colon as %3A"
+        ))
+    }
+
+    fn lacks_get(&self) -> bool {
+        !self.methods.is_empty() && self.methods.iter().all(|method| method != "GET")
+    }
+
     /// The required headers that only a script can set.
     fn script_headers(&self) -> impl Iterator<Item = &str> {
         self.headers
@@ -44,9 +76,8 @@ impl RouteRecord {
     fn target_conflicts(&self) -> Vec<String> {
         let options = &self.options;
         let mut found = Vec::new();
-        let lacks_get = !self.methods.is_empty() && self.methods.iter().all(|method| method != "GET");
 
-        if options.push.is_some() && lacks_get {
+        if options.push.is_some() && self.lacks_get() {
             found.push("`methods` lacks GET, with which browsers open the WebSockets and event streams of `push`: add GET".to_owned());
         }
         if let Some(name) = self.script_headers().next().filter(|_| options.push.is_some()) {
@@ -56,9 +87,6 @@ impl RouteRecord {
             ));
         }
 
-        if options.files.is_some() && lacks_get {
-            found.push("`methods` lacks GET, so none of the `files` can be read: add GET".to_owned());
-        }
         if options.files.is_some() && self.exact {
             found.push(
                 "with `exact`, only index.html of the `files` is served: remove `exact` to serve the others"
@@ -66,25 +94,8 @@ impl RouteRecord {
             );
         }
 
-        if options
-            .jwt
-            .as_ref()
-            .is_some_and(|jwt| jwt.audience.is_empty() && jwt.claims.contains_key("aud"))
-        {
-            found.push(
-                "no token can pass, because `claims` requires `aud`: name its values in `audience` instead"
-                    .to_owned(),
-            );
-        }
-
-        if let Some(redirect) = &options.redirect {
-            if options.compress == Some(true) {
-                found
-                    .push("`compress` has no effect, because a `redirect` has no body: remove it".to_owned());
-            }
-            found.extend(redirect.parameters().filter(|name| !self.has_parameter(name)).map(|name| {
-                format!("the `redirect` contains :{name}, which is sent as it is, because `path` has no such segment")
-            }));
+        if options.redirect.is_some() && options.compress == Some(true) {
+            found.push("`compress` has no effect, because a `redirect` has no body: remove it".to_owned());
         }
 
         found
@@ -148,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn only_options_that_defeat_each_other_cause_a_warning() {
+    fn only_options_that_defeat_each_other_are_reported() {
         let jwt = "jwt: { issuer: i, jwks: 'https://i' }";
         for (route, rest, expected) in [
             ("actor: a, push: true, methods: [POST]", "", "lacks GET"),
@@ -202,7 +213,9 @@ mod tests {
             let text = format!(
                 "{{ apiVersion: weft/v1, name: n, actors: {{ a: {{ component: a.wasm }} }}, routes: [{{ {route} }}], {rest} }}"
             );
-            let warnings = parse("app.yaml", &text).unwrap().route_warnings().join("\n");
+            let manifest = parse("app.yaml", &text).unwrap();
+            let faults = manifest.routes().filter_map(super::RouteRecord::fault);
+            let warnings = Vec::from_iter(faults.chain(manifest.route_warnings())).join("\n");
             assert!(
                 warnings.contains(expected) && warnings.is_empty() == expected.is_empty(),
                 "{route}: {warnings}"

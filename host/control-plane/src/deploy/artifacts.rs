@@ -6,7 +6,7 @@ use std::sync::Arc;
 use weft_compose::fault::Collector;
 use weft_compose::manifest::{Actor as ActorManifest, ComponentRef};
 use weft_compose::mount::key_of_files;
-use weft_compose::secret::Template;
+use weft_compose::secret::has_reference;
 use weft_compose::{ActorRecord, FaultKind, Manifest};
 use weft_engine::component::{ComponentBytes, ComponentError};
 use weft_engine::digest::Digest;
@@ -100,35 +100,51 @@ pub(super) async fn preinitialize(
     faults.finish(Some(())).map_err(DeployError::Faults)
 }
 
-/// Warnings about initializations that do not run, and about variables that an initialization does not get.
+/// Rejects an export `wizer-initialize` that would see a variable as unset, because the variable refers to a secret.
+pub(super) fn check_initializations(
+    manifest: &Manifest,
+    components: &BTreeMap<String, Arc<LazyComponent>>,
+) -> Result<(), DeployError> {
+    let mut faults = Collector::new(manifest.file.clone());
+    for (name, actor) in with_initializer(manifest, components).filter(|(_, actor)| actor.preinitialize) {
+        for (variable, _) in actor.env.iter().filter(|(_, text)| has_reference(text)) {
+            faults.push(actor.name.span, || {
+                FaultKind::Found(format!(
+                    "the initialization of `{name}` gets no secrets, so the actor would see {variable} as unset: pass that value with `secrets` instead"
+                ))
+            });
+        }
+    }
+    faults.finish(Some(())).map_err(DeployError::Faults)
+}
+
+/// Warnings about initializations that do not run.
 pub(super) fn initialization_warnings(
     manifest: &Manifest,
     components: &BTreeMap<String, Arc<LazyComponent>>,
 ) -> Vec<String> {
-    let has_secret = |text: &str| {
-        text.parse::<Template>()
-            .is_ok_and(|text| text.sources().next().is_some())
+    let skipped = with_initializer(manifest, components).filter(|(_, actor)| !actor.preinitialize);
+    Vec::from_iter(skipped.map(|(name, _)| {
+        format!(
+            "{name} exports `wizer-initialize`, but hosts call it only if the actor sets `preinitialize: true`: add \
+             that setting, unless the build has already run the function"
+        )
+    }))
+}
+
+fn with_initializer<'a>(
+    manifest: &'a Manifest,
+    components: &'a BTreeMap<String, Arc<LazyComponent>>,
+) -> impl Iterator<Item = (&'a String, &'a ActorManifest)> {
+    let has_initializer = |name: &String| {
+        components
+            .get(name)
+            .is_some_and(|component| component.description.has_initializer)
     };
-    let warnings = manifest.actors.iter().filter_map(|(name, actor)| {
-        if !actor.preinitialize {
-            return components.get(name)?.description.has_initializer.then(|| {
-                format!(
-                    "{name} exports `wizer-initialize`, but hosts call it only if the actor sets `preinitialize: true`: add \
-                     that setting, unless the build has already run the function"
-                )
-            });
-        }
-        let hidden = actor.env.iter().filter(|(_, text)| has_secret(text));
-        let hidden: Vec<_> = hidden.map(|(variable, _)| variable.as_str()).collect();
-        (!hidden.is_empty()).then(|| {
-            format!(
-                "the initialization of {name} does not get the variables that refer to secrets ({}). Handlers in Go see them, \
-                 but handlers in other languages may not: pass such values with `secrets` instead",
-                hidden.join(", ")
-            )
-        })
-    });
-    warnings.collect()
+    manifest
+        .actors
+        .iter()
+        .filter(move |(name, _)| has_initializer(name))
 }
 
 /// The actors of the current revisions, of the revisions that are being rolled out, and of the previous revisions.

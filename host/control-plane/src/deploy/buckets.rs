@@ -5,15 +5,16 @@ use weft_compose::{Manifest, ProviderRecord};
 use weft_providers::bucket::{CHANGE_ON_SERVER, Differences, compare, has_bucket, has_streams};
 
 use super::schema::record;
-use super::{Context, DeployError, schema};
+use super::{Context, DeployError, DeployOptions, schema};
 use crate::desired::Desired;
 use crate::secret::opened::Expanded;
 
-/// Rejects a new or changed provider whose bucket would lose its data. Returns warnings about all other differences.
+/// Rejects a provider whose bucket would lose its data. Returns warnings about all other differences.
 pub(super) async fn check_buckets(
     context: &Context,
     manifest: &Manifest,
     desired: &Desired,
+    options: &DeployOptions,
 ) -> Result<Vec<String>, DeployError> {
     let records = manifest.providers.values().map(|provider| ProviderRecord {
         capability: provider.capability,
@@ -53,10 +54,10 @@ pub(super) async fn check_buckets(
                     ""
                 }
             );
-            if !is_unchanged {
+            // The provider has a condition, and a rollback must stay possible.
+            if !is_unchanged || !options.is_rollback() {
                 return Err(DeployError::refused(message));
             }
-            warnings.push(message);
         }
 
         let others = [weaker, harmless].concat();

@@ -153,30 +153,40 @@ async fn seal_passwords(
     let Completed { manifest, secrets } = completed;
     let app = &manifest.app.value;
 
+    let mut found = Vec::new();
     for provider in manifest.providers.values_mut() {
-        for (option, text) in &mut provider.config {
-            let Some(found) = Password::find(option, text) else {
-                continue;
-            };
-            let refused = |why: &str| {
-                DeployError::refused(format!(
-                    "`{option}` of {} contains a password, {why}",
-                    provider.name.value
-                ))
-            };
-            let Password { before, value, after } = found.map_err(refused)?;
+        let owner = provider.name.value.as_str();
+        let options = provider.config.iter_mut();
+        found.extend(options.filter_map(|(key, text)| Some((owner, key, Password::find(key, text)?, text))));
 
-            let name = if let Some(name) = stored_name(context, app, &value, desired, secrets) {
-                name
-            } else {
-                let recipient = recipient_of_all_hosts(context)
-                    .await
-                    .map_err(|why| refused(&why))?;
-                let secret = new_secret(app, &value, &recipient, desired, secrets, by)?;
-                secrets.push_mut(secret).name.clone()
-            };
-            *text = format!("{before}${{secret:{}}}{after}", name.name());
-        }
+        let variables = provider.command.iter_mut().flat_map(|command| &mut command.env);
+        found.extend(
+            variables.filter_map(|(key, text)| Some((owner, key, Password::of_variable(key, text)?, text))),
+        );
+    }
+    for actor in manifest.actors.values_mut() {
+        let owner = actor.name.value.as_str();
+        let variables = actor.env.iter_mut();
+        found.extend(
+            variables.filter_map(|(key, text)| Some((owner, key, Password::of_variable(key, text)?, text))),
+        );
+    }
+
+    for (owner, key, password, text) in found {
+        let refused =
+            |why: &str| DeployError::refused(format!("`{key}` of {owner} contains a password, {why}"));
+        let Password { before, value, after } = password.map_err(refused)?;
+
+        let name = if let Some(name) = stored_name(context, app, &value, desired, secrets) {
+            name
+        } else {
+            let recipient = recipient_of_all_hosts(context)
+                .await
+                .map_err(|why| refused(&why))?;
+            let secret = new_secret(app, &value, &recipient, desired, secrets, by)?;
+            secrets.push_mut(secret).name.clone()
+        };
+        *text = format!("{before}${{secret:{}}}{after}", name.name());
     }
     Ok(())
 }

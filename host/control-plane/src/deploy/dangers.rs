@@ -12,7 +12,7 @@ use weft_compose::{FaultKind, Manifest};
 use weft_providers::place::has_address;
 
 use super::places::Settings;
-use super::{Context, DeployError};
+use super::{Context, DeployError, routes};
 use crate::desired::Desired;
 
 /// Finds all dangers.
@@ -35,7 +35,10 @@ pub(super) async fn check(
     for (provider, text) in join_all(checks).await.into_iter().flatten() {
         faults.push(provider.name.span, || FaultKind::Found(text));
     }
-    faults.finish(Some(())).map_err(DeployError::Faults)
+    faults.finish(Some(())).map_err(DeployError::Faults)?;
+
+    let endless = routes::endless_redirects(manifest, desired).into_iter().next();
+    endless.map_or(Ok(()), |text| Err(DeployError::refused(text)))
 }
 
 async fn of_provider(

@@ -160,6 +160,8 @@ pub(super) struct Review {
     doubtful: BTreeSet<String>,
     /// The callers and jobs that would fail.
     broken: BTreeSet<String>,
+    /// The callers that would erase a field which they do not know.
+    erasing: BTreeSet<String>,
     /// A link between the app's own actors that gives wrong results if its two ends have different revisions.
     pub(super) mixed_actors: Option<String>,
     /// A link to the app's own provider that gives wrong results until the provider's process is replaced.
@@ -208,6 +210,15 @@ impl Review {
                 "deploy the deleted revision first, so that the change can be checked; --break-callers makes the change anyway",
             )?;
         }
+
+        if !proposal.breaks_callers && desired.apps.get(app).is_none_or(|record| record.protect_callers) {
+            refuse(
+                &self.erasing,
+                "would let a caller erase data",
+                "give the caller the field first; if nothing sets the field yet, --break-callers makes the change anyway",
+            )?;
+        }
+        self.warnings.append(&mut self.erasing);
 
         let is_protected = desired.apps.get(app).is_some_and(|record| record.protect_callers);
         if is_protected && !proposal.breaks_callers {

@@ -47,7 +47,7 @@ pub(super) async fn check_new_keys(
     Ok(())
 }
 
-/// Returns a warning for each redirect that would receive the request for its own target.
+/// Describes each redirect that would receive the request for its own target.
 pub(super) fn endless_redirects(manifest: &Manifest, desired: &Desired) -> Vec<String> {
     manifest.routes().filter_map(|route| {
         let redirect = route.options.redirect.as_ref()?;
@@ -56,7 +56,7 @@ pub(super) fn endless_redirects(manifest: &Manifest, desired: &Desired) -> Vec<S
         let foreign = desired.all_routes().filter(|other| other.app != route.app);
         let mut narrower = manifest.routes().chain(foreign).filter(|other| other.path.len() > route.path.len());
         (keeps_method && covers(route, target) && !narrower.any(|other| covers(other, target))).then(|| format!(
-            "the {route} redirects to {target}, which the same route handles, so clients are redirected endlessly: add a route \
+            "the {route} redirects to {target}, which the same route handles, so clients would be redirected endlessly: add a route \
                      for {target}, or change the target"
         ))
     }).collect()

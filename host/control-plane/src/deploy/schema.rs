@@ -472,8 +472,10 @@ async fn run_files(
             }
             done.recorded.push(migration.name.clone());
         }
-    } else {
-        done.warnings = warnings(&plan.held, &plan.misread);
+    } else if !plan.held.is_empty() {
+        return Err(MigrationError::Skipped(names(&plan.held)));
+    } else if !plan.misread.is_empty() && request.skipped.is_none() {
+        return Err(MigrationError::Misread(names(&plan.misread)));
     }
 
     // Earlier versions of Weft ran Postgrator's undo files as ordinary migrations.
@@ -504,26 +506,8 @@ async fn has_jobs(database: &dyn Sql, request: &MigrateSchema) -> Result<bool, S
     }
 }
 
-fn warnings(held: &[&Migration], misread: &[&Migration]) -> Vec<String> {
-    let names = |files: &[&Migration]| Vec::from_iter(files.iter().map(|file| file.name.as_str())).join(", ");
-    let mut warnings = Vec::new();
-    if !held.is_empty() {
-        warnings.push(format!(
-            "{} did not run, because this database was set up without these files, which earlier versions of Weft \
-             skipped: `weft deploy --skipped-migrations run` runs them, and `weft deploy --skipped-migrations record` \
-             records them as done if their changes were made in another way",
-            names(held)
-        ));
-    }
-    if !misread.is_empty() {
-        warnings.push(format!(
-            "an earlier version of Weft read {} differently, and may have run the undo (down) section too: check the \
-             schema and repair it in a new migration file; `weft deploy --skipped-migrations record` clears this \
-             warning",
-            names(misread)
-        ));
-    }
-    warnings
+fn names(files: &[&Migration]) -> String {
+    Vec::from_iter(files.iter().map(|file| file.name.as_str())).join(", ")
 }
 
 /// Converts `file` to a migration. The digest ignores line endings, which git or an editor may change.

@@ -128,6 +128,10 @@ impl Deployer {
         if !options.is_rollback() {
             dangers::check(&self.context, declared, &desired).await?;
             static_files::check_rule_files(&self.context, declared, components).await?;
+            artifacts::check_initializations(declared, components)?;
+        }
+        if !options.is_rollback() && self.context.purpose == Purpose::Service {
+            static_files::check_immutable_files(&self.context, manifest, components, &desired).await?;
         }
         if self.context.purpose == Purpose::Service {
             let deployed = desired
@@ -180,7 +184,7 @@ impl Deployer {
         };
         let mut warnings = self.check_change(&draft).await?;
         standbys::check_standbys(&self.context, manifest, &draft.desired).await?;
-        warnings.extend(buckets::check_buckets(&self.context, manifest, &draft.desired).await?);
+        warnings.extend(buckets::check_buckets(&self.context, manifest, &draft.desired, options).await?);
 
         // The files of one database must not run before those of another are refused.
         if options.migrations.len() > 1 && !options.dry_run {

@@ -14,7 +14,7 @@ use weft_web::files::{Immutable, RuleFile, Site};
 use super::{Context, DeployError, artifacts};
 use crate::desired::Desired;
 
-/// The most files that one warning names.
+/// The most files that one message names.
 const NAMED_MAX: usize = 20;
 
 /// Returns the artifacts of all static files by their keys. Each is taken from `packed`, or found by its digest.
@@ -76,6 +76,76 @@ pub(super) async fn check_rule_files(
     Ok(())
 }
 
+/// Rejects new content in a file that stays immutable, because browsers would keep its old content.
+pub(super) async fn check_immutable_files(
+    context: &Context,
+    manifest: &Manifest,
+    loaded: &BTreeMap<String, Arc<LazyComponent>>,
+    desired: &Desired,
+) -> Result<(), DeployError> {
+    for route in manifest.routes() {
+        let artifact = route
+            .options
+            .files
+            .as_ref()
+            .and_then(|files| loaded.get(&files.key()));
+        let before = desired
+            .triggers
+            .get(&route.id())
+            .and_then(|trigger| trigger.as_route());
+        let Some((artifact, before)) = artifact.zip(before) else {
+            continue;
+        };
+        let served = before
+            .files_digest()
+            .and_then(|digest| digest.parse::<Digest>().ok());
+        if served == Some(artifact.digest) {
+            continue;
+        }
+
+        let site = context.components.site(artifact.digest).await?;
+        let immutable = Immutable::of(route);
+        // A file may return after a deploy has removed it.
+        let replaced = desired.replaced_files(before).filter_map(|(files, _)| {
+            Some((
+                files.digest.parse().ok()?,
+                Immutable::new(files.immutable.as_deref()).unwrap_or_default(),
+            ))
+        });
+        let earlier = Vec::from_iter(
+            served
+                .map(|digest| (digest, Immutable::of(before)))
+                .into_iter()
+                .chain(replaced),
+        );
+
+        let mut newer: Vec<Site> = Vec::new();
+        let mut changed = BTreeSet::new();
+        for (digest, was_immutable) in earlier {
+            let Ok(old) = context.components.site(digest).await else {
+                continue;
+            };
+            let cached = BTreeSet::from_iter(old.changed_in(&site, &was_immutable));
+            let is_stale = |path: &&str| {
+                cached.contains(path)
+                    && !newer.iter().any(|newer| newer.contains(path))
+                    && !site.is_empty_file(path)
+            };
+            changed.extend(site.changed_in(&old, &immutable).into_iter().filter(is_stale));
+            newer.push(old);
+        }
+
+        if !changed.is_empty() {
+            return Err(DeployError::refused(format!(
+                "{route}: browsers would keep the old content of these files for up to a year, because they are immutable: {}. \
+                 Give the new content new names, or list only files that never change in the route's `immutable`",
+                listed_up_to(&Vec::from_iter(&changed), NAMED_MAX)
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// The warnings about the routes whose files a deploy changes. `loaded` is the result of [`load_static_files`].
 pub(super) async fn file_warnings(
     context: &Context,
@@ -114,36 +184,6 @@ pub(super) async fn file_warnings(
             (!site.has_any(&alone))
                 .then(|| format!("`immutable` lists {pattern}, but no file in the folder matches that"))
         }));
-
-        if let Some((before, digest)) = before.zip(old_digest)
-            && let Ok(old) = context.components.site(digest).await
-        {
-            let changed = old.changed_in(&site, &Immutable::of(before));
-            let mut changed = BTreeSet::from_iter(changed.into_iter().map(str::to_owned));
-
-            // A file may return after a deploy has removed it.
-            for (files, _) in desired.replaced_files(before) {
-                let Ok(digest) = files.digest.parse() else {
-                    continue;
-                };
-                let Ok(older) = context.components.site(digest).await else {
-                    continue;
-                };
-
-                let immutable = Immutable::new(files.immutable.as_deref()).unwrap_or_default();
-                let returned = older
-                    .changed_in(&site, &immutable)
-                    .into_iter()
-                    .filter(|path| !old.contains(path));
-                changed.extend(returned.map(str::to_owned));
-            }
-
-            found.extend((!changed.is_empty()).then(|| format!(
-                "browsers keep the old content of these files for up to a year, because they were served as immutable: {}. \
-                 Give the new content new names, and list only files that never change in the route's `immutable`",
-                listed_up_to(&Vec::from_iter(&changed), NAMED_MAX)
-            )));
-        }
 
         warnings.extend(found.into_iter().map(|warning| format!("{route}: {warning}")));
     }

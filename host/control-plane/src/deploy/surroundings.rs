@@ -12,7 +12,7 @@ use weft_runtime::artifact::ArtifactError;
 use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::regions::AppRegions;
-use super::{Context, DeployError, DeployOptions, order, routes, stores};
+use super::{Context, DeployError, DeployOptions, order, stores};
 use crate::desired::Desired;
 use crate::mesh::LatticeView;
 
@@ -126,8 +126,7 @@ pub(super) fn warnings(
     homes: &BTreeMap<String, HostName>,
     desired: &Desired,
 ) -> Vec<String> {
-    let mut warnings = Vec::from_iter(routes::endless_redirects(manifest, desired));
-    warnings.extend(manifest.route_warnings());
+    let mut warnings = manifest.route_warnings();
     warnings.extend(stores::backups_beside_their_data(manifest, homes, desired));
     warnings.extend(stores::resized_caches(manifest, desired));
 

@@ -34,6 +34,16 @@ impl Components {
         actor: &ActorRecord,
         files: Option<Digest>,
     ) -> Result<Arc<LazyComponent>, ArtifactError> {
+        // The initialization would see these variables as unset. Without it, each instance runs the start functions itself.
+        if !original.description.has_initializer
+            && actor
+                .env
+                .values()
+                .any(|text| weft_compose::secret::has_reference(text))
+        {
+            return Ok(original);
+        }
+
         let files = match files {
             Some(digest) => Some(self.files(digest).await?),
             None => None,

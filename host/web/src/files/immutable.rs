@@ -100,6 +100,13 @@ impl Site {
         paths
     }
 
+    /// Whether `path` is a file without content, with which a site withdraws a script.
+    pub fn is_empty_file(&self, path: &str) -> bool {
+        self.files
+            .get(path)
+            .is_some_and(|file| file.plain.content.is_empty())
+    }
+
     /// Whether `immutable` covers any file.
     pub fn has_any(&self, immutable: &Immutable) -> bool {
         self.files.values().any(|file| immutable.covers(file))

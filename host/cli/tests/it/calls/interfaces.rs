@@ -111,13 +111,14 @@ async fn compatible_changes_work_in_either_order_and_roll_back() {
     let callee = pay_versions(&[("1.1.0", &changed)], PROTECTED);
     let caller = book("1.1.0", &changed);
     assert_has(
-        &host.cli(&["plan", &callee.arg()]).await,
+        &host.cli(&["plan", &callee.arg(), "--break-callers"]).await,
         "only the new version has the optional field `orders[].note`",
     );
     assert_has(
-        &deploy(host, &callee).await,
+        &host.cli_fails(3, &["deploy", &callee.arg()]).await,
         "lacks its field `note`, so writing the record back erases",
     );
+    host.cli(&["deploy", &callee.arg(), "--break-callers"]).await;
     check().await;
     deploy(host, &caller).await;
     let noted = ORDER.replace("id:", r#"note: some("hi"), id:"#);

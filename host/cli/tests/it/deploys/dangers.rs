@@ -61,6 +61,11 @@ async fn dangerous_settings_are_refused_with_their_remedy() {
         ("", route("jwks: 'http://127.0.0.1:1'"), "add `audience`"),
         (
             "",
+            "routes: [{ path: '/a/:id', redirect: '/b/:slug' }]".to_owned(),
+            "correct the name",
+        ),
+        (
+            "",
             route("audience: shop, jwks: 'http://id.invalid'"),
             "--allow-jwks-without-tls",
         ),
@@ -158,6 +163,26 @@ async fn password_is_sealed_once_and_a_printed_manifest_deploys_as_it_was() {
     let exported = String::from_utf8_lossy_owned(std::fs::read(archive).unwrap());
     assert!(exported.contains("manifest-password-1") && !exported.contains("manifest-password-2"));
     assert!(!exported.contains(&format!(":{}@", Postgres::PASSWORD)));
+}
+
+#[tokio::test]
+async fn no_export_has_the_password_of_a_variable() {
+    let shop = app(
+        "env: { DATABASE_URL: 'mysql://a:sesame@db/a', API_TOKEN: simsim }",
+        "",
+    );
+    let host = Weft::app(&shop, &[]);
+    assert_has(&host.cli(&["deploy", &shop.arg()]).await, "nothing to change");
+
+    let archive = shop.path().with_file_name("export.tar");
+    host.cli(&["controller", "export", archive.to_str().unwrap()])
+        .await;
+    let exported = String::from_utf8_lossy_owned(std::fs::read(archive).unwrap());
+    assert!(
+        exported.contains("mysql://a:${secret:")
+            && !exported.contains("sesame")
+            && !exported.contains("simsim")
+    );
 }
 
 #[tokio::test]

@@ -103,7 +103,7 @@ async fn a_host_that_starts_with_an_app_runs_its_new_migrations() {
 }
 
 #[tokio::test]
-async fn database_of_an_earlier_version_keeps_deploying_and_runs_skipped_files_only_when_confirmed() {
+async fn files_that_an_earlier_version_skipped_or_misread_need_a_decision() {
     let text = "-- Up\nCREATE TABLE t (n);\n-- Down\nDROP TABLE t;";
     let digest = weft_engine::digest::Digest::of(text.as_bytes());
     for (action, rows) in [("run", "n\n1\n2\n"), ("record", "n\n2\n")] {
@@ -125,15 +125,22 @@ async fn database_of_an_earlier_version_keeps_deploying_and_runs_skipped_files_o
         };
         app.beside("1.sql", text);
         in_folder("2_skipped", "INSERT INTO t VALUES (1)");
-        let deployed = host.try_cli(&["deploy", &app.arg()]).await;
-        let warnings = String::from_utf8(deployed.stderr).unwrap();
-        assert!(deployed.status.success(), "{warnings}");
-        assert_has(&warnings, "2_skipped/migration.sql did not run");
-        assert_has(&warnings, "read 1.sql differently");
+        assert_has(
+            &host.cli_fails(3, &["deploy", &app.arg()]).await,
+            "2_skipped/migration.sql did not run",
+        );
         assert_eq!(sql(&host, "select count(*) as n from t").await, "n\n0\n");
 
         host.cli(&["deploy", &app.arg(), "--skipped-migrations", action])
             .await;
+        if action == "run" {
+            assert_has(
+                &host.cli_fails(3, &["deploy", &app.arg()]).await,
+                "read 1.sql differently",
+            );
+            host.cli(&["deploy", &app.arg(), "--skipped-migrations", "record"])
+                .await;
+        }
         in_folder("3_later", "INSERT INTO t VALUES (2)");
         host.cli(&["deploy", &app.arg()]).await;
         assert_eq!(sql(&host, "select n from t order by n").await, rows);

@@ -207,6 +207,7 @@ mod services {
         );
         assert_eq!(authority.requests("/"), 0);
 
+        enable(&host, &authority, &["--no-redirect-http"]).await;
         enable(&host, &authority, &[]).await;
         wait_for_https(&host, SHOP, &authority).await;
         curl(&host, "own.example.com", &own.authority).await.unwrap();
@@ -216,7 +217,10 @@ mod services {
             &format!("weft_tls_server_name=\"{SHOP}\""),
         );
 
-        enable(&host, &authority, &["--redirect-http"]).await;
+        host.cli(&["https", "disable"]).await;
+        enable(&host, &authority, &[]).await;
+        enable(&host, &authority, &[]).await;
+        wait_for_https(&host, SHOP, &authority).await;
         assert_eq!(
             plain(&host, SHOP, "/a?b").await.header("location"),
             format!("https://{SHOP}/a?b")

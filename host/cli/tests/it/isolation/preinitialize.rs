@@ -109,15 +109,14 @@ mod slow {
     }
 
     #[tokio::test]
-    async fn initialization_gets_no_secret() {
+    async fn initialization_that_would_miss_a_secret_is_refused() {
         let app = app(r#"env: { LANG: en, TOKEN: "${env:WEFT_SECRET_TOKEN}" }"#);
         let data = tempfile::tempdir().unwrap().into();
         let weft = Weft::start_with(&[], &[], &[("WEFT_SECRET_TOKEN", "hunter2")], data);
         assert_has(
-            &printed(&weft, &["deploy", &app.arg()]).await,
-            "does not get the variables that refer to secrets (TOKEN)",
+            &weft.cli_fails(3, &["deploy", &app.arg()]).await,
+            "would see TOKEN as unset",
         );
-        assert_eq!(text(&weft, "/").await, "first  LANG=en");
     }
 
     #[tokio::test]

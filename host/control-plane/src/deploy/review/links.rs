@@ -50,7 +50,7 @@ impl Comparison<'_> {
             };
             let mut added = Misfit::added(&old, &new);
             if let Some(after) = after.filter(|_| is_admitted) {
-                self.note_conversions(caller, after, review);
+                self.note_conversions(before.map(|before| (caller, before)), caller, after, review);
 
                 if !has_wrong_results(&new) && !has_wrong_results(&old) {
                     added.extend(
@@ -183,7 +183,7 @@ impl Comparison<'_> {
                 .map(|text| format!("{when}{text}")),
         );
         if let Some(after) = after.filter(|after| after.admits(caller)) {
-            self.note_conversions(caller, after, review);
+            self.note_conversions(former.zip(before), caller, after, review);
         }
     }
 
@@ -206,19 +206,42 @@ impl Comparison<'_> {
         }
     }
 
-    fn note_conversions(&self, caller: Caller<'_>, target: Target<'_>, review: &mut Review) {
+    /// How the imports of all links between the caller and `target` fit.
+    fn fits_of<'a>(&'a self, caller: Caller<'a>, target: Target<'a>) -> Vec<InterfaceFit<'a>> {
         let to_target = Caller::of_actor(caller.actor, caller.links)
             .filter(|other| other.link.target == caller.link.target);
-        let fits: Vec<_> = to_target
-            .filter_map(|other| self.descriptions.fits(other, target))
-            .flatten()
-            .collect();
+        Vec::from_iter(
+            to_target
+                .filter_map(|other| self.descriptions.fits(other, target))
+                .flatten(),
+        )
+    }
+
+    /// `former` are both ends of the link before the change.
+    fn note_conversions(
+        &self,
+        former: Option<(Caller<'_>, Target<'_>)>,
+        caller: Caller<'_>,
+        target: Target<'_>,
+        review: &mut Review,
+    ) {
+        let fits = self.fits_of(caller, target);
+        let erased_before = InterfaceFit::erased_fields(
+            &former
+                .map(|(caller, target)| self.fits_of(caller, target))
+                .unwrap_or_default(),
+        );
+
+        let is_temporary =
+            caller.actor.name.app_name() != *self.proposal.app && self.is_started_together(caller);
         let target = caller.link.target.name().unwrap_or_default();
         let caller = &caller.actor.name;
-        let erased = InterfaceFit::erased_fields(&fits).into_iter();
-        review.warnings.extend(erased.map(|text| {
-            format!("{caller} calls {target}: {text}; update the caller before anything sets the field")
-        }));
+        let erased = InterfaceFit::erased_fields(&fits)
+            .into_iter()
+            .filter(|text| !is_temporary && !erased_before.contains(text));
+        review
+            .erasing
+            .extend(erased.map(|text| format!("{caller} calls {target}: {text}")));
 
         let renamed = fits.iter().flat_map(InterfaceFit::renamed_optional_parameters);
         review.warnings.extend(renamed.map(|text| {

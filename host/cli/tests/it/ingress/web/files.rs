@@ -252,7 +252,7 @@ async fn only_pages_carry_the_cookie_of_a_rollout() {
 }
 
 #[tokio::test]
-async fn a_redirect_that_receives_its_own_target_causes_a_warning() {
+async fn a_redirect_that_receives_its_own_target_is_refused() {
     let weft = Weft::app(&site(), &[]);
     for (routes, is_endless) in [
         ("{ path: /a, redirect: /a/b }", true),
@@ -265,7 +265,12 @@ async fn a_redirect_that_receives_its_own_target_causes_a_warning() {
         ),
     ] {
         let app = AppFile::new(&format!("apiVersion: weft/v1\nname: other\nroutes: [{routes}]"));
-        let output = weft.cli(&["deploy", &app.arg(), "--output", "json"]).await;
-        assert_eq!(output.contains("endlessly"), is_endless, "{routes}");
+        let output = weft.try_cli(&["deploy", &app.arg()]).await;
+        let is_named = String::from_utf8_lossy(&output.stderr).contains("endlessly");
+        assert_eq!(
+            (!output.status.success(), is_named),
+            (is_endless, is_endless),
+            "{routes}"
+        );
     }
 }

@@ -17,8 +17,12 @@ async fn deploy(weft: &Weft, app: &AppFile) -> String {
     warnings
 }
 
+async fn refusal(weft: &Weft, app: &AppFile) -> String {
+    weft.cli_fails(3, &["deploy", &app.arg()]).await
+}
+
 #[tokio::test]
-async fn code_and_immutable_files_outlive_a_deploy_and_a_changed_immutable_file_is_named() {
+async fn code_and_immutable_files_outlive_a_deploy_and_a_changed_immutable_file_is_refused() {
     let app = site("{ files: dist }, { files: dist, path: /own, immutable: [v1/, '*.png', gone] }");
     // The columns say whether each route serves the file as immutable, and whether it keeps the file.
     let files = [
@@ -47,14 +51,20 @@ async fn code_and_immutable_files_outlive_a_deploy_and_a_changed_immutable_file_
         }
         app.beside(&format!("dist/{name}"), "second");
     }
-    let warnings = deploy(&weft, &app).await;
-    for part in [
+    assert_has(
+        &refusal(&weft, &app).await,
         "immutable: _next/static/media/hero.1-40f_f1h5mig.png. ",
+    );
+    // An empty file withdraws the old one.
+    app.beside(&format!("dist/{}", files[0].0), "");
+    assert_has(
+        &refusal(&weft, &app).await,
         "immutable: logo.png, v1/data/a.json. ",
-        "lists gone",
-    ] {
-        assert_has(&warnings, part);
-    }
+    );
+    app.beside("dist/logo.png", "first");
+    app.beside("dist/v1/data/a.json", "first");
+    assert_has(&deploy(&weft, &app).await, "lists gone");
+
     std::fs::remove_dir_all(app.path().with_file_name("dist")).unwrap();
     app.beside("dist/index.html", "next");
     deploy(&weft, &app).await;
@@ -83,7 +93,13 @@ async fn kept_file_follows_the_declarations_of_its_own_revision() {
     std::fs::remove_dir_all(app.path().with_file_name("dist")).unwrap();
     app.write("apiVersion: weft/v1\nname: site\nroutes: [{ files: dist, immutable: [img] }]");
     app.beside("dist/lib/a.txt", "second");
-    assert_has(&deploy(&weft, &app).await, "immutable: lib/a.txt. ");
+    let rules = app.beside(
+        "dist/_headers",
+        "https://:sub.example.com/lib/*\n  Cache-Control: immutable",
+    );
+    assert_has(&refusal(&weft, &app).await, "immutable: lib/a.txt. ");
+    std::fs::remove_file(rules).unwrap();
+    deploy(&weft, &app).await;
     assert_has(
         weft.get("/v1/logo.png").await.header("cache-control"),
         "immutable",
@@ -91,7 +107,8 @@ async fn kept_file_follows_the_declarations_of_its_own_revision() {
     assert_eq!(weft.get("/img/withdrawn.png").await.status, 404);
     assert_eq!(weft.get("/a.js").await.header("x-a"), "1");
     app.beside("dist/v1/logo.png", "third");
-    assert_has(&deploy(&weft, &app).await, "immutable: v1/logo.png. ");
+    app.write("apiVersion: weft/v1\nname: site\nroutes: [{ files: dist, immutable: [v1] }]");
+    assert_has(&refusal(&weft, &app).await, "immutable: v1/logo.png. ");
 }
 
 #[tokio::test]
@@ -149,14 +166,15 @@ async fn page_has_its_headers_under_each_name_and_a_rule_may_remove_its_final_sl
 #[tokio::test]
 async fn cache_control_of_a_route_decides_whether_a_changed_file_is_named() {
     let app = site(
-        "{ files: dist, path: /kept, responseHeaders: { Cache-Control: 'max-age=600, immutable' } }, \
-         { files: dist, path: /checked, immutable: ['*'], responseHeaders: { Cache-Control: no-cache } }",
+        "{ files: dist, path: /checked, immutable: ['*'], responseHeaders: { Cache-Control: no-cache } }, \
+         { files: dist, path: /kept, responseHeaders: { Cache-Control: 'max-age=600, immutable' } }",
     );
     let weft = Weft::app(&app, &[]);
     app.beside("dist/index.html", "next");
-    let warnings = deploy(&weft, &app).await;
-    assert_has(&warnings, "/kept: browsers keep the old content");
-    assert!(!warnings.contains("/checked"), "{warnings}");
+    assert_has(
+        &refusal(&weft, &app).await,
+        "/kept: browsers would keep the old content",
+    );
 }
 
 #[tokio::test]
