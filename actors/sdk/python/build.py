@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import stubs
-from weft_build import fail, layout, requirements, run
+from weft_build import fail, layout, requirements, run, state
 from weft_build.layout import Layout, files_in
 from weft_build.packages import Environment
 from weft_sdk._bindings import python_name
@@ -280,6 +280,7 @@ def build(actor: str, main: str | None) -> None:
     own = layout.of_existing(actor, main) if main else layout.of_weft(actor)
     if main:
         layout.warn_of_dotenv(settings.get("variables", []))
+    state.check(actor, own)
 
     sources, own_modules = own.sources(), own.own_modules()
     imports = [found for file, text in sources.items() for found in imports_of(file, text)]

@@ -1,7 +1,9 @@
-// Tests the warnings about patches that do not match, and the formats that replace the polyfills of Intl. `npm run check` runs this file.
+// Tests the warnings about patches that do not match, the formats that replace the polyfills of Intl, and the files of a build. `npm run check` runs this file.
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { mkdirSync, mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
+import { dirname } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { runInNewContext } from "node:vm";
@@ -86,4 +88,51 @@ test("the formats without a locale are those of en-US", async () => {
     }
   }
   assert.throws(() => own("(1).toLocaleString('de')"), /has included no locales/);
+});
+
+test("localeCompare gives the order of Node.js, or throws", async () => {
+  const entryPoints = [fileURLToPath(new URL("../js/polyfills/collation.ts", import.meta.url))];
+  const { outputFiles } = await build({ entryPoints, bundle: true, write: false });
+  const own = runInNewContext(
+    `globalThis.$weft = {}; ${outputFiles[0].text}; (a, ...rest) => a.localeCompare(...rest)`,
+  );
+
+  const signs = Array.from({ length: 0x180 }, (_, point) => String.fromCodePoint(point));
+  const words = [...signs, ..."aAáÁäb -".split("").flatMap((first) => [..."aAáÄeéz1"].map((next) => first + next)), ""];
+  let compared = 0;
+  for (const one of words) {
+    for (const other of words) {
+      try {
+        assert.equal(own(one, other), one.localeCompare(other, "en"), `${one} ${other}`);
+        compared++;
+      } catch (error) {
+        if (error.name !== "RangeError" || /^[ -~]*$/.test(one + other)) throw error;
+      }
+    }
+  }
+  assert.ok(compared > 100_000, `${compared}`);
+  assert.equal(own("adam 😀", "Zoë"), -1);
+  assert.throws(() => own("a", "b", "sv"), /only English/);
+  assert.throws(() => own("a", "b", undefined, { numeric: true }), /only English/);
+});
+
+test("a build in Python leaves out the data that git ignores", () => {
+  using root = mkdtempDisposableSync(`${tmpdir()}/adaptations-`);
+  const files = {
+    ".git/HEAD": "",
+    ".gitignore": "credentials.json\n",
+    "shop/.gitignore": "\ufeffinstance/\r\n*_pb2.py\r\n*.csv\r\n!prices.csv\r\n",
+    ...Object.fromEntries(
+      "main.py a_pb2.py credentials.json instance/key ü.csv prices.csv".split(" ").map((name) => [`shop/${name}`, ""]),
+    ),
+  };
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(`${root.path}/${name}`), { recursive: true });
+    writeFileSync(`${root.path}/${name}`, text);
+  }
+
+  const script = "from weft_build import layout; print(*layout.of_existing('web', 'main').files)";
+  const env = { ...process.env, PYTHONPATH: fileURLToPath(new URL("../python", import.meta.url)) };
+  const packed = execFileSync("python3", ["-Bc", script], { cwd: `${root.path}/shop`, env, stdio: "pipe" });
+  assert.equal(`${packed}`, "web/a_pb2.py web/main.py web/prices.csv\n");
 });

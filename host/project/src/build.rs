@@ -147,16 +147,14 @@ pub fn build_all(
         let last = fs::read_to_string(&stamp_file).ok();
         let is_stale = must_run || last.is_none() || last != stamp(scanner, &before);
 
-        // A limiter that cannot limit passes every functional test, so its warning must not scroll away.
-        let obstacles = checked
-            .insert(command)
+        let obstacles = (is_stale && checked.insert(command))
             .then(|| obstacles_of(project, manifest, command))
             .flatten();
-        if let Some(obstacles) = obstacles
-            .as_ref()
-            .filter(|found| is_stale || found.has_useless_limiter())
-        {
+        if let Some(obstacles) = &obstacles {
             print_stderr(&obstacles.to_string());
+        }
+        if let Some(refusal) = obstacles.as_ref().and_then(Obstacles::refusal) {
+            return Err(Failure::text(Exit::Input, refusal));
         }
         if !is_stale {
             continue;

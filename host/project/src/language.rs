@@ -81,7 +81,7 @@ impl Values<'_> {
 }
 
 /// The dependency through which a workspace gets the SDK.
-const RUST_SDK: &str = r#"weft-sdk = { path = ".weft-sdk/rust-actor", features = ["strict-rows"] }"#;
+const RUST_SDK: &str = r#"weft-sdk = { path = ".weft-sdk/rust-actor" }"#;
 
 /// The crates that each new actor gets, if its workspace has them. Cargo would compile them again for an actor that enables fewer
 /// of their features.

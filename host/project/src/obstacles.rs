@@ -1,12 +1,12 @@
 //! Lists what keeps a project in JavaScript or Python from working as an actor, before anything is installed or compiled.
 //!
 //! [`imports`] finds the project's own [`source`] files, and the packages that they import. The other modules compare those with
-//! tables: [`packages`] and [`locks`] for dependencies, [`patterns`] for code, and [`stores`] and [`memory`] for state. The check
-//! reads text and runs nothing, so it can be wrong, and its results are only warnings. The SDKs later name what only installed files show.
+//! tables: [`packages`] and [`locks`] for dependencies, [`patterns`] for code, and [`stores`] for the state of packages. The check
+//! reads text and runs nothing, so it can be wrong. Its results are warnings, except for limiters and sessions in memory, which pass
+//! every functional test. The SDKs later name what only installed files show, and check the project's own state with a parser.
 
 mod imports;
 mod locks;
-mod memory;
 mod packages;
 mod patterns;
 mod source;
@@ -14,6 +14,7 @@ mod stores;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -151,8 +152,8 @@ pub(crate) struct Obstacles {
     found: Vec<Obstacle>,
     /// The packages that the list names.
     packages: Vec<String>,
-    /// The code of a store for a limiter that cannot limit.
-    limiter_store: Option<&'static str>,
+    /// The limiters and sessions that keep their state in memory, each with the code of a store that works.
+    without_store: BTreeMap<&'static str, &'static str>,
 }
 
 impl Obstacles {
@@ -172,7 +173,7 @@ impl Obstacles {
             runtime: build.runtime,
             found: Vec::new(),
             packages: Vec::new(),
-            limiter_store: None,
+            without_store: BTreeMap::new(),
         };
 
         stores::check(&subject, &mut obstacles);
@@ -180,7 +181,6 @@ impl Obstacles {
         locks::check(&subject, &mut obstacles);
         // A Worker's own platform has the same rules, and its code is often the output of a framework.
         if !build.is_worker {
-            memory::check_variables(&subject, &mut obstacles);
             patterns::check(&subject, &mut obstacles);
         }
         for actor in actors {
@@ -196,9 +196,14 @@ impl Obstacles {
         (!obstacles.found.is_empty()).then_some(obstacles)
     }
 
-    /// Whether a rate limiter would let every request pass.
-    pub(crate) fn has_useless_limiter(&self) -> bool {
-        self.limiter_store.is_some()
+    /// Why the actor must not be built.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let packages = Vec::from_iter(self.without_store.keys().copied()).join(" and ");
+        let text = format!(
+            "{} is not built, because {packages} would lose all state after each request: see the remedy above",
+            self.actor
+        );
+        (!packages.is_empty()).then_some(text)
     }
 
     /// The packages that the list names, separated by spaces.
@@ -274,10 +279,10 @@ impl fmt::Display for Obstacles {
             write!(f, ": {text}")?;
         }
 
-        if let Some(store) = self.limiter_store.filter(|store| !store.is_empty()) {
+        for store in BTreeSet::from_iter(self.without_store.values().filter(|store| !store.is_empty())) {
             write!(
                 f,
-                "\nThis store makes the limiter work. It needs a link, which `weft wit add key-value` adds:\n"
+                "\nThese lines keep that state in a key-value store. They need a link, which `weft wit add key-value` adds:\n"
             )?;
             store
                 .lines()

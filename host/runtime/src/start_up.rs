@@ -189,15 +189,21 @@ impl Starter for Settings {
             match (ran.map_err(|_| late()).flatten(), export) {
                 (Ok(state), _) => Ok((state, took)),
                 (Err(Ended::Refused(refusal)), _) => Err(refusal),
-                (Err(Ended::Repeats(reason)), _) => Err(NoImage::Repeats { reason, took }),
+                (Err(Ended::Repeats(reason)), _) => Err(NoImage::Repeats {
+                    reason,
+                    took,
+                    writes: false,
+                }),
                 // Such a component may do anything within an invocation, so the invocation decides whether it works.
                 (Err(Ended::Writes(write)), StartUpExport::Resume) => Err(NoImage::Repeats {
                     reason: format!("it attempts a write ({})", write.what()),
                     took,
+                    writes: true,
                 }),
                 (Err(Ended::Failed(cause)), StartUpExport::Resume) => Err(NoImage::Repeats {
                     reason: format!("it fails outside a request ({cause})"),
                     took,
+                    writes: false,
                 }),
                 (Err(Ended::Writes(write)), _) => Err(NoImage::Failed(write.to_string())),
                 (Err(Ended::Failed(cause)), _) => Err(NoImage::Failed(cause)),

@@ -11,7 +11,7 @@ use mysql_async::{Conn, Error, Opts, OptsBuilder, SslOpts};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::errors::ends_connection;
+use crate::errors::{ends_connection, is_read_only};
 
 /// A health check waits 6 s, and should get the reason of a failure before that.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(4);
@@ -37,13 +37,18 @@ thread_local! {
 
 /// Takes the provider's `url`. The variable `MYSQL_CA` may contain the certificates to trust instead of the public authorities.
 pub fn configure(url: &str) -> Result<(), String> {
-    const FORM: &str =
-        "`url` must have the form mysql://USER:PASSWORD@HOST:PORT/DATABASE, optionally followed by ?tls=off";
+    const FORM: &str = "`url` must have the form mysql://USER:PASSWORD@HOST:PORT/DATABASE, optionally followed by ?tls=off or ?ssl-mode=MODE";
 
-    let (address, has_tls) = match url.trim().split_once('?') {
-        None => (url.trim(), true),
-        Some((address, "tls=off")) => (address, false),
-        Some(_) => return Err(FORM.to_owned()),
+    let (address, query) = url.trim().split_once('?').unwrap_or((url.trim(), ""));
+    // Each mode with TLS verifies the server.
+    let has_tls = match query.to_ascii_lowercase().replace("sslmode", "ssl-mode").as_str() {
+        ""
+        | "ssl-mode=preferred"
+        | "ssl-mode=required"
+        | "ssl-mode=verify_ca"
+        | "ssl-mode=verify_identity" => true,
+        "tls=off" | "ssl-mode=disabled" => false,
+        _ => return Err(FORM.to_owned()),
     };
     let parsed = Opts::from_url(address)
         .ok()
@@ -104,7 +109,11 @@ pub fn run<T>(work: impl AsyncFnOnce(&mut Conn) -> Result<T, Error>) -> Result<T
 
     // Outside the runtime, dropping a connection closes its socket at once.
     let result = RUNTIME.block_on(work(&mut connection));
-    if !IS_ABANDONED.take() && !result.as_ref().is_err_and(ends_connection) {
+    if !IS_ABANDONED.take()
+        && !result
+            .as_ref()
+            .is_err_and(|error| ends_connection(error) || is_read_only(error))
+    {
         KEPT.set(Some(connection));
     }
     result

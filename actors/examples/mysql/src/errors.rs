@@ -19,6 +19,11 @@ pub fn ends_connection(error: &Error) -> bool {
     number(error).is_none_or(|number| matches!(number, 1053 | 1152..=1161 | 1184 | 1927 | 4031))
 }
 
+/// Whether the server has become a replica, so that a new connection may lead to its successor.
+pub fn is_read_only(error: &Error) -> bool {
+    matches!(number(error), Some(1290 | 1792 | 1836))
+}
+
 /// The text of an error, without the driver's repeated prefix.
 pub fn reason(error: &Error) -> String {
     let text = error.to_string().replace("Input/output error: ", "");

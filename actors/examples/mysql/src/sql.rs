@@ -66,9 +66,13 @@ struct Job {
 
 impl Job {
     fn new(text: &str, given: Vec<Value>, wants_rows: bool) -> Result<Self, Error> {
-        let statement = Statement::read(text, given.len())?;
+        let mut statement = Statement::read(text, given.len())?;
         let given = Vec::from_iter(given.into_iter().map(values::to_mysql));
         let params = Vec::from_iter(statement.params.iter().map(|index| given[*index].clone()));
+
+        // A prepared statement keeps the types of its earlier parameters, so each list of types needs its own text.
+        let kinds = String::from_iter(params.iter().map(values::kind));
+        statement.text.insert_str(0, &format!("/* {kinds} */ "));
 
         Ok(Self {
             statement,

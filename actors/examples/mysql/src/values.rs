@@ -19,6 +19,16 @@ pub fn to_mysql(value: Value) -> Mysql {
     }
 }
 
+/// A letter for the type with which a parameter is sent.
+pub fn kind(value: &Mysql) -> char {
+    match value {
+        Mysql::NULL => 'n',
+        Mysql::Int(_) | Mysql::UInt(_) => 'i',
+        Mysql::Float(_) | Mysql::Double(_) => 'r',
+        _ => 't',
+    }
+}
+
 /// Decimals, times, JSON and integers beyond 63 bits become text, which loses nothing.
 pub fn from_mysql(value: Mysql, column: &Column) -> Value {
     use ColumnType::{

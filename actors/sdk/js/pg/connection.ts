@@ -76,12 +76,16 @@ abstract class Connection extends EventEmitter {
   /** After an error, a server ignores all messages until the next `sync`. */
   #isSkipping = false;
 
-  constructor(options?: { encoding?: string }) {
+  constructor(options?: { encoding?: string; ssl?: unknown; stream?: unknown }) {
     super();
-    warnOfIgnored("pg", options, "keepAliveInitialDelayMillis ssl stream", BY_PROVIDER);
-
-    const other = { client_encoding: !/^utf-?8$/i.test(options?.encoding ?? "utf8") };
-    warnOfIgnored("pg", other, "client_encoding", "the SQL link always uses UTF-8");
+    if (options?.ssl)
+      throw new Error(
+        "pg cannot choose TLS: remove `ssl` and `sslmode` here, and add `sslmode` to the provider's `url`",
+      );
+    if (options?.stream) throw new Error(`pg cannot use the option stream, because ${BY_PROVIDER}`);
+    if (!/^utf-?8$/i.test(options?.encoding ?? "utf8"))
+      throw new Error("pg cannot use the option client_encoding, because the SQL link always uses UTF-8: remove it");
+    warnOfIgnored("pg", options, "keepAliveInitialDelayMillis", BY_PROVIDER);
   }
 
   protected abstract errorOf(error: Error): Error;
@@ -114,11 +118,6 @@ abstract class Connection extends EventEmitter {
     this._connecting = true;
     this.#host = `${host}:${port}`;
     this.#enqueue(() => this.emit("connect"));
-  }
-
-  /** The provider's `url` decides about TLS. */
-  requestSsl(): void {
-    this.emit("sslconnect");
   }
 
   startup(settings: Settings): void {

@@ -1,5 +1,4 @@
 // Runs the statements of one pg client on a SQL link. The host denies `BEGIN` and `COMMIT` as statements, so they become calls.
-import { hooks } from "../runtime/hooks.ts";
 import { whenQuiet } from "../runtime/wasi/loop.ts";
 import type { Database, Parameter, Table, Transaction } from "../src/sql.ts";
 import type { Statement } from "../src/sql/statements.ts";
@@ -23,7 +22,6 @@ export interface Target {
 
 const QUERIES = ["SELECT", "VALUES", "TABLE"];
 const WRITES = ["INSERT", "UPDATE", "DELETE", "MERGE"];
-const CHANGES_SCHEMA = ["ALTER", "CREATE", "DROP", "TRUNCATE"];
 const BEGINS = /^(BEGIN|START TRANSACTION)\b/;
 const ENDS = /^(COMMIT|END|ROLLBACK|ABORT)( WORK| TRANSACTION)?$/;
 /** The host accepts these statements only in a transaction. */
@@ -212,10 +210,6 @@ export class Session {
     const [target, isWrite] = [this.#transaction ?? this.database, WRITES.includes(verb)];
     const has = (word: string) =>
       tokens.some(({ text }, at) => text === word && !["AS", "."].includes(tokens[at - 1]?.text));
-    if (hooks.isRepeatingStartUp && (isWrite || CHANGES_SCHEMA.includes(verb)))
-      console.warn(
-        `each request repeats a statement ${verb} of the start-up: use the provider's \`migrations\` instead`,
-      );
 
     const isQuery = QUERIES.includes(verb) && !has("INTO");
     const tagOf = (count: number) => (isQuery ? `SELECT ${count}` : isWrite ? `${verb} ${count}` : verb);

@@ -6,7 +6,7 @@ import { define, hooks } from "./hooks.ts";
 import "./logging.ts";
 import { caller, tooEarly } from "./stack.ts";
 import { nextSharedRandom } from "./start-up.ts";
-import { tellBuild } from "./top-level.ts";
+import { hasReadEarly, tellBuild } from "./top-level.ts";
 import "./values.ts";
 import "./web/fetch.ts";
 import "./web/messages.ts";
@@ -90,13 +90,10 @@ function timeOrigin(): number {
 Object.defineProperty(performance, "timeOrigin", { configurable: true, get: timeOrigin });
 
 // Many packages take a random number for a unique name.
-const warned = new Set<string>();
 guard(Math, "random", () => {
-  const { place, isPackage } = caller();
-  if (!isPackage && !warned.has(place)) {
-    console.warn(`warning: ${place}: this random number is the same in every call: move the code into a handler`);
-  }
-  warned.add(place);
+  // After a read of a setting, the build discards this run, and a host runs the code.
+  if (!hasReadEarly() && !caller().isPackage)
+    throw tooEarly("Math.random, whose numbers would be the same in every call");
   hooks.trace?.noteRandomNumber();
   return nextSharedRandom();
 });

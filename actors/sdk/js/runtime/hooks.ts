@@ -90,8 +90,6 @@ interface Hooks {
   main: Promise<void>;
   /** Runs the rest of the top-level code, if that code has paused. */
   resume?: () => Promise<void>;
-  /** Whether this invocation is running that code, or the work that a server has begun there. */
-  isRepeatingStartUp?: boolean;
   /** Looks up the app's exports, after the rest of the top-level code has defined them. */
   bindExports(): void;
   /** Runs `checkVariables` and `resume`. */

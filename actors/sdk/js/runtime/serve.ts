@@ -2,7 +2,7 @@
 import { type App, handle, served } from "./handler.ts";
 import { hooks } from "./hooks.ts";
 import { watchRejections } from "./rejections.ts";
-import { startUp } from "./start-up.ts";
+import { startUp, withoutWrites } from "./start-up.ts";
 import { type Routed, warm } from "./warm.ts";
 import { hasListeners } from "./web/events.ts";
 
@@ -41,9 +41,7 @@ export function finish(module: { default?: Routed }, worker: App | undefined): v
 hooks.begin = () => (hooks.handle = handle);
 hooks.prepare = async () => {
   hooks.checkVariables?.();
-  hooks.isRepeatingStartUp = !!hooks.resume;
-  await hooks.resume?.();
-  hooks.isRepeatingStartUp = false;
+  if (hooks.resume) await withoutWrites(hooks.resume);
 };
 
 hooks.startUp = () => startUp(() => warm(routed ?? served.app));

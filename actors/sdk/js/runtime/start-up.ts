@@ -101,6 +101,16 @@ function watch(): () => void {
   };
 }
 
+/** Runs a part of the start-up within a call. The host refuses its writes, because each call would repeat them. */
+export async function withoutWrites(part: () => Promise<unknown>): Promise<void> {
+  send({ "start-up": { "is-running": true } });
+  try {
+    await part();
+  } finally {
+    send({ "start-up": { "is-running": false } });
+  }
+}
+
 /** Runs the rest of the top-level code, and then `warm`, which must not reach the host. */
 export async function startUp(warm: () => Promise<void>): Promise<void> {
   if (freezesValues) send({ "start-up": { "shares-random-values": true } });

@@ -19,6 +19,8 @@ let statement = 0;
 let loaders: string[] = [];
 let reads = 0;
 
+export const hasReadEarly = (): boolean => reads > 0;
+
 hooks.readEarly = (what) => {
   if (reads++ === 0) tellBuild({ read: { what, place: caller().place, statement, loaders } });
   return PLACEHOLDER;

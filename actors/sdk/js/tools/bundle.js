@@ -11,6 +11,7 @@ import { weft } from "./plugins.js";
 import { BuildError, SDK, generated } from "./project.js";
 import { packages } from "./resolution.js";
 import { SourceMap } from "./source-map.js";
+import { checkState } from "./state.js";
 import { BEGIN } from "./top-level.js";
 import { compile } from "./typescript.js";
 import { EXPOSE_BINDINGS, bindingsModule, workerExports } from "./worker.js";
@@ -89,16 +90,26 @@ const withOwnPaths = (code, map) =>
 /** A module that is found by a computed name may load further modules in that way. */
 const ROUNDS_MAX = 4;
 
+/** Matches a module of a package that is initialized at its first use. esbuild can drop that step if the package has no side effects. */
+const LAZY_MODULE = /= __esm\(\{\s*(async )?"(?![^"]*(\.weft-sdk|@weft\/sdk)\/)[^"]*node_modules\//;
+
+/** @typedef {{ plain: import("./gaps.js").Bundle, computed: string[], broken: string[], ignoreAnnotations: boolean }} FirstPass */
+
 /**
  * Bundles `entry` with the modules that it may load by a computed name, except for those that cannot be bundled.
  * The result shows which features remain after unused code is removed.
- * @type {(target: Target, entry: string[]) => Promise<{ plain: import("./gaps.js").Bundle, computed: string[], broken: string[] }>}
+ * @type {(target: Target, entry: string[], ignoreAnnotations?: boolean) => Promise<FirstPass>}
  */
-async function firstPass(target, entry) {
+async function firstPass(target, entry, ignoreAnnotations = false) {
   // The bundle loses its own comments, but a license's comment could name a feature.
-  const options = /** @type {const} */ ({ legalComments: "none" });
+  const options = { legalComments: /** @type {const} */ ("none"), ignoreAnnotations };
   // esbuild's warnings would describe code that tsc compiles in another way.
-  let plain = await run(target, entry, { ...options, logLevel: target.isServer ? "error" : "warning" });
+  let plain = await run(target, entry, {
+    ...options,
+    logLevel: target.isServer || ignoreAnnotations ? "error" : "warning",
+  });
+  if (!ignoreAnnotations && LAZY_MODULE.test(plain.code)) return firstPass(target, entry, true);
+
   let [computed, broken] = [/** @type {string[]} */ ([]), new Set()];
 
   for (let round = 0; round < ROUNDS_MAX; round++) {
@@ -116,7 +127,7 @@ async function firstPass(target, entry) {
       broken = new Set([...broken, ...(added.some(isBlamed) ? added.filter(isBlamed) : added)]);
     }
   }
-  return { plain, computed, broken: [...broken] };
+  return { plain, computed, broken: [...broken], ignoreAnnotations };
 }
 
 /**
@@ -144,13 +155,19 @@ export async function bundle(target) {
     main ? `import * as app from ${JSON.stringify(main)};` : "const app = {};",
     isWorker ? workerExports(target) : `export * from ${JSON.stringify(main)}; const served = undefined;`,
   ];
-  const { plain, computed, broken } = await firstPass(target, [...bindings, ...app, "use(app);"]).catch((error) => {
+  const { plain, computed, broken, ignoreAnnotations } = await firstPass(target, [
+    ...bindings,
+    ...app,
+    "use(app);",
+  ]).catch((error) => {
     reportObstacles(target);
     throw error;
   });
   reportObstacles(target, plain);
   reportGaps(target, plain);
   checkPatchedFiles(Object.keys(plain.metafile.inputs));
+  // A Worker's own platform has the same rules, and its code is often the output of a framework.
+  if (!isWorker) checkState(target, plain);
 
   const { imports, tracksContext, ...options } = polyfillsFor(actor, plain);
   const hasOwnHandler = plain.output.exports.some((name) =>
@@ -171,7 +188,7 @@ export async function bundle(target) {
     "finish(app, served);",
   ];
   // Without `keepNames`, a class can get another name than it has on Node.js or under Wrangler.
-  const final = { ...options, compiled: compile(target, computed), keepNames: isForeign };
+  const final = { ...options, compiled: compile(target, computed), keepNames: isForeign, ignoreAnnotations };
   const { code, map, output } = await run(target, entry, { ...final, logLevel: "error" });
   writeFileSync(isForeign ? `build/.cache/${actor}/bundle.js` : `build/${actor}.js`, code);
   const interfaces = output.imports.map(({ path }) => path);

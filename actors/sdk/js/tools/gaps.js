@@ -45,7 +45,7 @@ const POLYFILLS = [
   ["polyfills/node-version.ts", matches(/\bprocess\d*\.(versions\.node|version)\.\w/)],
   ["polyfills/caches.ts", needsGlobal("caches")],
   ["polyfills/normalize.ts", matches(/\.normalize\((\)|"NF|\w+\))/)],
-  ["polyfills/collation.ts", matches(/\.localeCompare\(/)],
+  ["polyfills/collation.ts", matches(/\blocaleCompare\b|\.toLocale(Lower|Upper)Case\([^)]/)],
   [
     "polyfills/subtle.ts",
     matches(
@@ -61,9 +61,7 @@ const POLYFILLS = [
 
 /** @type {[RegExp, string][]} */
 const GAPS = [
-  [/\.localeCompare\(/g, "localeCompare compares code points, so B sorts before a, and it throws for most locales"],
   [/\bIntl\.(Collator|Segmenter|DisplayNames|DurationFormat)\b/g, "$& is not available"],
-  [/\.toLocale(Lower|Upper)Case\([^)]/g, "the conversion of letter case ignores the locale"],
   [/(?<![\w$.])WebAssembly\.\w+\(|new WebAssembly\./g, "WebAssembly is not available: deploy that module as an actor"],
   [
     /new (WebSocket|EventSource|XMLHttpRequest|WebSocketPair|HTMLRewriter|Worker|BroadcastChannel|SharedArrayBuffer)\(/g,

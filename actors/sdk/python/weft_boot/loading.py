@@ -238,6 +238,12 @@ def load(pickled: bytes) -> str:
     output = _output.getvalue().decode(errors="replace")
     if failure:
         raise Err(f"the top-level code of {app['actor']} failed:\n{output}{_report(failure)}".rstrip())
+    if needs.place_of_random_value:
+        raise Err(
+            f"{output}{needs.place_of_random_value}: top-level code takes a random value, which would be stored in the "
+            "component and be the same in every call: read keys from secrets, and move other random values into a handler"
+        )
+
     image.is_building = _host.is_starting = False
     gc.collect()
     gc.freeze()

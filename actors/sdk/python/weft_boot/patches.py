@@ -11,7 +11,7 @@ import types
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from weft_sdk._options import warn_of_ignored
+from weft_sdk._options import refuse, warn_of_ignored
 
 from . import image, routes
 
@@ -128,14 +128,21 @@ def _django_signals(signals: Any) -> None:
     signals.got_request_exception.connect(report, weak=False)
 
 
+def _whole(body: Any) -> Any:
+    if hasattr(body, "read"):
+        return body.read()
+    return body if body is None or isinstance(body, str | bytes | bytearray | memoryview) else b"".join(body)
+
+
+def _is_unsent(error: OSError) -> bool:
+    """Whether the host's code of the error says that no server has got the request."""
+    return bool(re.search(r"\((dns.\w+|connection.(refused|timeout)|destination.[\w-]+)\)", str(error), re.IGNORECASE))
+
+
 def _send(method: str, url: str, headers: Any, body: Any, timeout: Any) -> Any:
     from weft_sdk.http import send
 
-    if hasattr(body, "read"):
-        body = body.read()
-    elif body is not None and not isinstance(body, str | bytes | bytearray | memoryview):
-        body = b"".join(body)
-    return send(method, url, headers, body, timeout if isinstance(timeout, int | float) else None)
+    return send(method, url, headers, _whole(body), timeout if isinstance(timeout, int | float) else None)
 
 
 def _urllib(request: Any) -> None:
@@ -166,26 +173,19 @@ def _urllib(request: Any) -> None:
 
 
 def _requests(adapters: Any) -> None:
-    def send(adapter: Any, outgoing: Any, stream: bool = False, timeout: Any = None, *_: Any, **options: Any) -> Any:
-        import http.client
+    import http.client
 
-        import urllib3
+    import urllib3
 
-        chosen = {"cert": options.get("cert"), "proxies": options.get("proxies")}
-        warn_of_ignored("requests", chosen | {"verify": options.get("verify", True) is not True}, _BY_HOST)
+    def attempt(outgoing: Any, body: Any, timeout: Any) -> Any:
+        answer = _send(outgoing.method, outgoing.url, outgoing.headers, body, timeout)
 
-        try:
-            timeout = timeout[1] if isinstance(timeout, tuple) else timeout
-            answer = _send(outgoing.method, outgoing.url, outgoing.headers, outgoing.body, timeout)
-        except OSError as error:
-            kind = adapters.ReadTimeout if isinstance(error, TimeoutError) else adapters.ConnectionError
-            raise kind(error, request=outgoing) from error
         # requests reads cookies from the message of http.client.
         message = http.client.HTTPMessage()
         for name, value in answer.headers.multi_items():
             message[name] = value
         original: Any = types.SimpleNamespace(msg=message, isclosed=lambda: True, close=lambda: None)
-        response = urllib3.HTTPResponse(
+        return urllib3.HTTPResponse(
             io.BytesIO(answer.body),
             urllib3.HTTPHeaderDict(answer.headers.multi_items()),
             answer.status,
@@ -194,7 +194,38 @@ def _requests(adapters: Any) -> None:
             original_response=original,
             request_method=outgoing.method,
         )
-        return adapter.build_response(outgoing, response)
+
+    def after_failure(retries: Any, outgoing: Any, error: OSError) -> Any:
+        """urllib3 repeats any request after the first kind of error, and only an idempotent one after the second."""
+        errors = urllib3.exceptions
+        cause = errors.ConnectTimeoutError(error) if _is_unsent(error) else errors.ProtocolError(error)
+        try:
+            return retries.increment(outgoing.method, outgoing.url, error=cause)
+        except errors.HTTPError:
+            kind = adapters.ReadTimeout if isinstance(error, TimeoutError) else adapters.ConnectionError
+            raise kind(error, request=outgoing) from error
+
+    def send(adapter: Any, outgoing: Any, stream: bool = False, timeout: Any = None, *_: Any, **options: Any) -> Any:
+        refuse("requests", {"cert": options.get("cert")}, _BY_HOST)
+        chosen = {"proxies": options.get("proxies"), "verify": options.get("verify", True) is not True}
+        warn_of_ignored("requests", chosen, _BY_HOST)
+
+        retries, body = adapter.max_retries, _whole(outgoing.body)
+        while True:
+            try:
+                response = attempt(outgoing, body, timeout[1] if isinstance(timeout, tuple) else timeout)
+            except OSError as error:
+                (retries := after_failure(retries, outgoing, error)).sleep()
+                continue
+
+            if not retries.is_retry(outgoing.method, response.status, "Retry-After" in response.headers):
+                return adapter.build_response(outgoing, response)
+            try:
+                (retries := retries.increment(outgoing.method, outgoing.url, response)).sleep(response)
+            except urllib3.exceptions.MaxRetryError as error:
+                if retries.raise_on_status:
+                    raise adapters.RetryError(error, request=outgoing) from error
+                return adapter.build_response(outgoing, response)
 
     adapters.HTTPAdapter.send = send
 
@@ -225,8 +256,8 @@ def _httpx(httpx: Any) -> None:
             return response_of(await send_async(*arguments))
 
     def init(_: object, verify: object = True, *__: object, **options: object) -> None:
-        chosen = {name: options.get(name) for name in ("cert", "local_address", "proxy", "retries", "uds")}
-        warn_of_ignored("httpx", chosen | {"verify": verify is not True}, _BY_HOST)
+        refuse("httpx", {name: options.get(name) for name in ("cert", "local_address", "retries", "uds")}, _BY_HOST)
+        warn_of_ignored("httpx", {"proxy": options.get("proxy"), "verify": verify is not True}, _BY_HOST)
 
     common = {"__init__": init}
     blocking = type("HTTPTransport", (httpx.BaseTransport,), {**common, "handle_request": handle})

@@ -4,6 +4,7 @@ import contextlib
 import os
 import random
 import sys
+import traceback
 from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
@@ -88,6 +89,8 @@ class Needs:
         # The variables that packages have looked for, and that the manifest does not name. A deploy may still add them.
         self.unnamed: set[str] = set()
         self.has_taken_random_bytes = False
+        # The first line at which the project's own code has taken a random value.
+        self.place_of_random_value: str | None = None
 
     def must_wait(self, has_failed: bool, has_files: bool) -> bool:
         """Whether the code must wait for a host."""
@@ -99,18 +102,48 @@ class Needs:
         return self.has_asked_for_setting or has_files and bool(folders) or bool(self.unnamed) and is_worth_waiting
 
 
-@contextlib.contextmanager
-def _watching_random_bytes(needs: Needs) -> Iterator[None]:
-    def urandom(size: int, /) -> bytes:
-        needs.has_taken_random_bytes = True
-        return real(size)
+def _own_caller(own_files: Collection[str]) -> str | None:
+    """The project's line that takes a random value, either itself or through a package's function for keys."""
+    is_for_package = is_for_key = False
 
-    real = os.urandom
-    os.urandom = vars(random)["_urandom"] = urandom
+    for frame, line in traceback.walk_stack(sys._getframe(2)):
+        file, function = frame.f_code.co_filename, frame.f_code.co_name
+        if file in own_files:
+            return f"{file[1:]}:{line}" if is_for_key or not is_for_package else None
+        if function == "<module>":
+            return None
+        if not _is_standard(file) and file != __file__:
+            is_for_package = True
+            is_for_key |= any(word in function.lower() for word in ("key", "secret", "token"))
+    return None
+
+
+@contextlib.contextmanager
+def _watching_random_values(needs: Needs, own_files: Collection[str]) -> Iterator[None]:
+    """Code that keeps one of the replaced functions later calls the real function."""
+
+    def watched(real: Callable[..., Any], is_secure: bool) -> Callable[..., Any]:
+        def function(*args: Any, **options: Any) -> Any:
+            is_constant = real is seed and args[1:2] not in ((), (None,))
+            if image.is_building and not is_constant:
+                needs.has_taken_random_bytes |= is_secure
+                needs.place_of_random_value = needs.place_of_random_value or _own_caller(own_files)
+            return real(*args, **options)
+
+        return function
+
+    seed = random.Random.seed
+    draws = [name for name in random.__all__ if name.islower() and name not in ("getstate", "seed", "setstate")]
+    places = [(os, "urandom"), (random, "_urandom"), (random.Random, "seed"), *((random, name) for name in draws)]
+    originals = [(owner, name, getattr(owner, name)) for owner, name in places]
+
+    for owner, name, real in originals:
+        setattr(owner, name, watched(real, is_secure=name.endswith("urandom")))
     try:
         yield
     finally:
-        os.urandom = vars(random)["_urandom"] = real
+        for owner, name, real in originals:
+            setattr(owner, name, real)
 
 
 @contextlib.contextmanager
@@ -150,7 +183,7 @@ def without_host(own_files: Collection[str], named: Collection[str]) -> Iterator
     real_call = componentize_py_runtime.call_import
     componentize_py_runtime.call_import, environ.setdefault = call_import, set_default
     try:
-        with _watching(on_miss), _watching_random_bytes(needs):
+        with _watching(on_miss), _watching_random_values(needs, own_files):
             yield needs
     finally:
         componentize_py_runtime.call_import = real_call

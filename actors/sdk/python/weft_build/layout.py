@@ -2,7 +2,9 @@
 
 import os
 import re
+import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import NamedTuple
@@ -64,6 +66,53 @@ def files_in(*folders: Path, is_private: Callable[[Path], bool] = lambda _: Fals
     return files
 
 
+def _ignored_by_git(files: Collection[Path]) -> set[Path]:
+    """Those of `files` that a `.gitignore` lists, apart from code, which a project may generate."""
+    folders = [Path.cwd(), *Path.cwd().parents]
+    root = next((folder for folder in folders if (folder / ".git").exists()), folders[0])
+    data = [file for file in files if file.suffix not in OF_APP]
+    around = {folder for file in data for folder in file.absolute().parents if folder.is_relative_to(root)}
+    if not any((folder / ".gitignore").exists() for folder in around):
+        return set()
+
+    # An empty repository lets git read those files also in a folder that is no checkout.
+    with tempfile.TemporaryDirectory() as empty:
+        git = ["git", f"--git-dir={empty}", f"--work-tree={root}", "-c", "core.excludesFile="]
+        try:
+            subprocess.run([*git, "init", "--quiet"], check=True)
+        except FileNotFoundError:
+            fail("the build needs git to leave out the files that .gitignore lists: install git")
+
+        # git does not follow links, so it gets the link itself.
+        asked = {file: next(filter(Path.is_symlink, reversed(file.parents)), file) for file in data}
+        names = b"".join(bytes(name.absolute()) + b"\0" for name in set(asked.values()))
+        done = subprocess.run([*git, "check-ignore", "-z", "--stdin"], input=names, stdout=subprocess.PIPE)
+
+    if done.returncode > 1:
+        fail("git has failed to read the files that .gitignore lists")
+    ignored = set(done.stdout.split(b"\0"))
+    return {file for file, name in asked.items() if bytes(name.absolute()) in ignored}
+
+
+def _public_files(*folders: Path, is_private: Callable[[Path], bool] = lambda _: False) -> dict[Path, bytes]:
+    """Reads the project's files, and names the private ones, in case that the app needs one of them."""
+    left_out = []
+
+    def is_left_out(path: Path) -> bool:
+        if found := is_private(path):
+            left_out.append(path)
+        return found
+
+    files = files_in(*folders, is_private=is_left_out)
+    ignored = _ignored_by_git(files)
+
+    if named := [name for name in map(str, [*left_out, *sorted(ignored)]) if name not in ("build", "app.yaml")]:
+        listed = ", ".join(named[:LISTED_MAX]) + " and others" * (len(named) > LISTED_MAX)
+        advice = "pass settings and keys as secrets in `env`, and add other files that the app reads to `files`"
+        print(f"note: the component leaves out {listed}: {advice}", file=sys.stderr)
+    return {file: content for file, content in files.items() if file not in ignored}
+
+
 def _checked(files: dict[Path, bytes], where: str) -> dict[Path, bytes]:
     if sum(map(len, files.values())) > FILES_LEN_MAX:
         largest = max(files, key=lambda file: len(files[file]))
@@ -78,7 +127,8 @@ def of_weft(actor: str) -> Layout:
         fail(f"{actor}/app.py is missing: for an existing project, add `--main MODULE:APP` to the build command")
 
     main = "app" if Path(actor, "app.py").exists() else f"{found[0].parent.name}.wsgi"
-    return Layout(main, None, _checked(files_in(Path(actor), Path("lib")), f"{actor}/ and lib/ have"), [actor, "lib"])
+    files = _checked(_public_files(Path(actor), Path("lib")), f"{actor}/ and lib/ have")
+    return Layout(main, None, files, [actor, "lib"])
 
 
 def _is_private(path: Path) -> bool:
@@ -102,23 +152,6 @@ def _has_settings(file: Path) -> bool:
     return 2 * sum(bool(SETTING.match(line)) for line in lines) > len(lines)
 
 
-def _public_files() -> dict[Path, bytes]:
-    """Reads the project's files, and names the private ones, in case that the app needs one of them."""
-    left_out = []
-
-    def is_private(path: Path) -> bool:
-        if found := _is_private(path):
-            left_out.append(str(path))
-        return found
-
-    files = files_in(Path("."), is_private=is_private)
-    if named := [name for name in left_out if name not in ("build", "app.yaml")]:
-        listed = ", ".join(named[:LISTED_MAX]) + " and others" * (len(named) > LISTED_MAX)
-        advice = "pass settings and keys as secrets in `env`, and add other files that the app reads to `files`"
-        print(f"note: the component leaves out {listed}: {advice}", file=sys.stderr)
-    return files
-
-
 def of_existing(actor: str, given: str) -> Layout:
     """The project's folder appears in the actor under the actor's name."""
     found = re.fullmatch(r"([\w.]+?)(?::(\w+(?:\(\))?))?", given)
@@ -132,7 +165,7 @@ def of_existing(actor: str, given: str) -> Layout:
     if not has_main:
         fail(f"the module {main} is missing: expected {stem}.py in the project's folder or in src/")
 
-    files = _checked(_public_files(), "the project has")
+    files = _checked(_public_files(Path("."), is_private=_is_private), "the project has")
     path = [str(Path(actor, root)) for root in dict.fromkeys([has_main[0], "."])]
     return Layout(main, found[2] or "app", {Path(actor, file): text for file, text in files.items()}, path)
 

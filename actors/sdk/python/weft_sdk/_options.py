@@ -14,3 +14,9 @@ def warn_of_ignored(owner: str, options: Mapping[str, object], reason: str) -> N
         if value and (owner, name) not in _warned:
             _warned.add((owner, name))
             print(f"warning: {owner} ignores the option {name}, because {reason}", file=sys.stderr)
+
+
+def refuse(owner: str, options: Mapping[str, object], reason: str) -> None:
+    """For options without which a program would send other data, or send it less safely."""
+    for name in filter(options.get, options):
+        raise ValueError(f"{owner} cannot use the option {name}, because {reason}")

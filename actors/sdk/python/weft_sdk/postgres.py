@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from . import _postgres_errors as errors
-from ._options import BY_PROVIDER, warn_of_ignored
+from ._options import BY_PROVIDER, refuse, warn_of_ignored
 from ._postgres_errors import DatabaseError, Error, IntegrityError
 from ._postgres_parameters import Parameters, bound
 from ._postgres_session import Result, Session
@@ -161,6 +161,8 @@ class Connection:
 
         others = (name for name in address if name not in _EFFECTIVE)
         ignored = {name: str(address[name]).lower() not in _HARMLESS.get(name, ("false", "0")) for name in others}
+        of_tls = {name: is_set for name, is_set in ignored.items() if name.startswith(("ssl", "channel_binding"))}
+        refuse("psycopg", of_tls, "the provider decides about TLS: move the option into the provider's `url`")
         warn_of_ignored("psycopg", ignored, BY_PROVIDER)
 
         self._session = Session(address, link)

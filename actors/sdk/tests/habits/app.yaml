@@ -18,6 +18,7 @@ actors:
     component: build/plain.wasm
     build: python3 .weft-sdk/python/build.py plain
     links:
+      wasi:http/outgoing-handler: { allow: ["http://127.0.0.1:*"] }
       wasi:keyvalue: { provider: keys }
 providers:
   keys: { backend: redb }

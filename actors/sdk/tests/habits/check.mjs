@@ -1,6 +1,8 @@
 // Runs under `weft test`, with the variable POSTGRES.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import pg from "pg";
@@ -23,6 +25,30 @@ for (const path of ["/node/express", "/node/fastify", "/asgi/limited"]) {
     assert.deepEqual([await status(), await status(), await status()], [200, 200, 429]);
   });
 }
+
+test("the store that the error shows keeps a session", async () => {
+  const cookie = (await get("/node/visits")).headers.get("set-cookie").split(";")[0];
+  for (const visits of [2, 3])
+    assert.equal(await (await fetch(`${WEFT_URL}/node/visits`, { headers: { cookie } })).json(), visits);
+});
+
+test("pg refuses to promise TLS", async () => assert.match(await textOf("/node/ssl"), /add `sslmode` to the provider/));
+
+test("requests repeats a request as often as its adapter says, and a POST only on request", async (context) => {
+  let count = 0;
+  const server = createServer((_, response) => response.writeHead(++count % 3 ? 503 : 200).end()).listen(
+    0,
+    "127.0.0.1",
+  );
+  context.after(() => server.close().closeAllConnections());
+  await once(server, "listening");
+
+  const ask = (method, retries) => textOf(`/plain?port=${server.address().port}&method=${method}&retries=${retries}`);
+  assert.deepEqual([await ask("GET", 2), count], ["200", 3]);
+  assert.deepEqual([await ask("POST", 2), count], ["503", 4]);
+  count = 0;
+  assert.deepEqual([await ask("GET", 1), count], ["RetryError", 2]);
+});
 
 test("that store forgets the requests that the limiter skips", async () => {
   const statuses = [];

@@ -3,8 +3,10 @@ const { drizzle } = require("@weft/sdk/drizzle/postgres");
 const { boolean, customType, integer, jsonb, pgTable, point, text } = require("drizzle-orm/pg-core");
 const express = require("express");
 const { rateLimit } = require("express-rate-limit");
+const session = require("express-session");
 const fastify = require("fastify");
 const pg = require("pg");
+const sessions = require("./stores/sessions.cjs");
 const Store = require("./stores/Store.cjs");
 const storeFor = require("./stores/storeFor.cjs");
 const values = require("./values.cjs");
@@ -34,6 +36,16 @@ app.get("/fastify", async (request, response) => {
   inner.get("/fastify", () => greeting);
   await inner.ready();
   inner.routing(request, response);
+});
+const store = Object.assign(new session.Store(), sessions);
+app.get(
+  "/visits",
+  session({ secret: "only-a-test", resave: false, saveUninitialized: false, store }),
+  (request, response) => response.json((request.session.visits = (request.session.visits ?? 0) + 1)),
+);
+app.get("/ssl", async (_, response) => {
+  const ask = async () => new pg.Pool({ ssl: true }).query("SELECT 1");
+  response.send(await ask().catch((error) => error.message));
 });
 app.get("/values", async (_, response) => response.json(await values(undefined)));
 app.get("/locale", (_, response) => response.json([new Date(0).toLocaleString(), (1234.5675).toLocaleString()]));

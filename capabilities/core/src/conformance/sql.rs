@@ -58,6 +58,7 @@ pub async fn sql_except(open: impl Fn() -> Arc<dyn Sql>, dialect: SqlDialect, sk
     check! {
         values_survive_with_their_types(&*open(), dialect);
         parameters_are_values_and_never_text(&*open());
+        a_text_stays_a_text_after_a_number(&*open());
         parameters_go_by_their_numbers(&*open());
         rows_affected_are_counted(&*open());
         broken_constraints_are_typed(&*open());
@@ -164,6 +165,23 @@ async fn parameters_are_values_and_never_text(database: &dyn Sql) {
         .await
         .unwrap();
     assert!(all.rows.is_empty());
+}
+
+async fn a_text_stays_a_text_after_a_number(database: &dyn Sql) {
+    run(database, "CREATE TABLE codes (code TEXT)").await;
+    run(database, "INSERT INTO codes VALUES ('spring')").await;
+    let find = "SELECT code FROM codes WHERE code = $1";
+
+    for earlier in [
+        SqlValue::Integer(4711),
+        SqlValue::Real(0.5),
+        SqlValue::Boolean(true),
+    ] {
+        // A database may refuse to compare a text with this value.
+        let _ = database.query(find, vec![earlier], None).await;
+        let found = database.query(find, vec![text("unknown")], None).await.unwrap();
+        assert!(found.rows.is_empty(), "{found:?}");
+    }
 }
 
 async fn parameters_go_by_their_numbers(database: &dyn Sql) {

@@ -167,7 +167,14 @@ impl Deployer {
         let start_ups = if options.dry_run {
             StartUps::default()
         } else {
-            start_ups::start_actors(&self.context, declared, components, &desired).await?
+            start_ups::start_actors(
+                &self.context,
+                declared,
+                components,
+                &desired,
+                options.is_rollback(),
+            )
+            .await?
         };
         let needs_rollout = rollouts::must_separate_revisions(self.context.mesh(), &review, options)?
             || self

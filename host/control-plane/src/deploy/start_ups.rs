@@ -34,6 +34,7 @@ pub(super) async fn start_actors(
     manifest: &Manifest,
     components: &BTreeMap<String, Arc<LazyComponent>>,
     desired: &Desired,
+    is_rollback: bool,
 ) -> Result<StartUps, DeployError> {
     let mut start_ups = StartUps::default();
     let mut faults = Collector::new(manifest.file.clone());
@@ -55,6 +56,9 @@ pub(super) async fn start_actors(
             continue;
         };
 
+        let deployed = desired.actors.get(&actor.name.value);
+        let is_known =
+            is_rollback || deployed.is_some_and(|deployed| deployed.component == original.digest.to_string());
         match context.components.start(&started).await {
             Ok(()) => drop(start_ups.succeeded.insert(name.clone())),
             Err(NoImage::Failed(cause)) => faults.push(actor.name.span, || {
@@ -63,14 +67,16 @@ pub(super) async fn start_actors(
             Err(NoImage::Postponed(cause)) => start_ups.warnings.push(format!(
                 "each request runs the start-up of {name} until a host can save its result: {cause}"
             )),
-            Err(NoImage::Repeats { reason, took }) => {
-                let writes = match original.description.start_up() {
-                    StartUpExport::Resume => "Any write in it is repeated too",
-                    _ => "A write in it fails the request",
-                };
+            Err(NoImage::Repeats { reason, writes: true, .. }) if !is_known => faults.push(actor.name.span, || {
+                FaultKind::Found(format!(
+                    "the start-up of `{name}` failed: {reason}, which every request would repeat: create tables with the provider's \
+                     `migrations`, and move other writes into a handler"
+                ))
+            }),
+            Err(NoImage::Repeats { reason, took, .. }) => {
                 start_ups.warnings.push(format!(
                     "each request runs the start-up of {name} again, because {reason}. That costs each request at least \
-                     {:.1} ms: move that code into a handler. {writes}, so create tables with the provider's `migrations`",
+                     {:.1} ms: move that code into a handler",
                     took.as_secs_f64() * 1e3
                 ));
             }

@@ -4,6 +4,8 @@
 //! packages of that module. The exports must be in the actor's package `main`, so an overlay adds them there without
 //! writing into the actor's folder.
 
+mod randomness;
+
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -78,6 +80,7 @@ pub(super) fn compile(job: &Job<'_>) -> Result<(), Failure> {
         &json!({ "Replace": overlay }).to_string(),
     )?;
     warn_about_servers(job);
+    check_random_values(job)?;
 
     let mut go = go_for_wasm();
     // Without the commit in the binary, equal sources give an equal component. The SDK reseeds the runtime through its internals.
@@ -255,6 +258,22 @@ fn start_file(serves_http: bool, uses_slog: bool) -> String {
     }
     code += "\nfunc weftReportPanic() {\n\tif value := recover(); value != nil {\n\t\tweftInvocation.Crash(value)\n\t}\n}\n";
     code + "\nfunc init() { main() }\n\nfunc weftBegin[F any](function F) F {\n\tweftInvocation.Begin()\n\treturn function\n}\n"
+}
+
+fn check_random_values(job: &Job<'_>) -> Result<(), Failure> {
+    let sources = job.sources(job.actor, &["go"]).into_iter().map(|file| {
+        let text = fs::read_to_string(job.project.path(&file)).unwrap_or_default();
+        (file.display().to_string(), text)
+    });
+    let sources = Vec::from_iter(sources.filter(|(name, _)| !name.ends_with("_test.go")));
+
+    randomness::at_start(&sources).map_or(Ok(()), |call| {
+        let text = format!(
+            "{call} runs before the first request, so all requests would get the same random values: read keys from secrets, and \
+             move other random values into a handler"
+        );
+        Err(Failure::text(Exit::Input, text))
+    })
 }
 
 /// In an actor, `ListenAndServe` waits indefinitely on a network that exists only inside the instance.

@@ -1,6 +1,15 @@
 //! The code that cannot work in an actor: written files, timers, threads, and changes of the schema.
 
-use super::{Obstacles, Runtime, Subject, memory, pattern};
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::source::Source;
+use super::{Obstacles, Runtime, Subject, pattern};
+
+static ROUTE: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r#"\.(get|post|put|patch|delete|all)\s*(<[^(]*>)?\(\s*['"`]"#));
 
 const WRITES_FILE: &str = "this code writes a file, which an actor cannot: use a blob store, or a database";
 const LOGS_TO_FILE: &str = "this logger writes a file, which an actor cannot: log to the console";
@@ -178,7 +187,7 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
 
         for source in &subject.code.sources {
             let exempt = match condition {
-                OutsideHandlers => memory::handlers(source),
+                OutsideHandlers => handlers(source),
                 _ => Vec::new(),
             };
             for (at, _) in source
@@ -189,6 +198,12 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
             }
         }
     }
+}
+
+/// The arguments of the calls that define routes in JavaScript.
+fn handlers(source: &Source) -> Vec<Range<usize>> {
+    let starts = source.find(&ROUTE).map(|(_, found)| found.get_match().end() - 1);
+    starts.map(|start| start..source.end_of_brackets(start)).collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A source file, as far as the check needs to understand it: its comments, its strings, and where its functions are.
+//! A source file, as far as the check needs to understand it: its comments, its strings and its brackets.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -7,20 +7,12 @@ use regex::{Captures, Regex};
 
 use super::{Runtime, pattern};
 
-/// Matches the code before a `{` that begins a block or an object, and no function or class.
-static BEFORE_BLOCK: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(r"(^|[=(,:\[?;{}|&]|\b(else|try|catch|finally|do|return|default|const|let|var|import|export))$")
-});
-static BEFORE_CONDITION: LazyLock<Regex> = LazyLock::new(|| pattern(r"\b(if|for|await|while|switch|catch)$"));
-/// These methods call their function at once.
-static BEFORE_CALLBACK: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"\.(forEach|map|flatMap|filter|reduce)$"));
 static BEFORE_REGEX: LazyLock<Regex> = LazyLock::new(|| pattern(r"(^|[=(,:\[!&|?;{}>]|[^+]\+|\breturn)$"));
 /// The blocks of Python that an actor does not run.
 static UNUSED_BLOCK: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"(?m)^if (__name__ *==.*|(\w+\.)?TYPE_CHECKING *:.*)(\n([ \t\r].*)?)*"));
 
-/// How much of the code before a position the patterns above need.
+/// How much of the code before a position [`BEFORE_REGEX`] needs.
 const CONTEXT_LEN: usize = 16;
 
 pub(super) struct Source {
@@ -30,8 +22,6 @@ pub(super) struct Source {
     pub(super) code: String,
     /// Like [`Self::code`], but also with spaces in place of the content of its strings. All positions are equal in both.
     pub(super) bare: String,
-    /// The outermost functions and classes, in their order. Their code runs later than the top level.
-    functions: Vec<Range<usize>>,
     line_starts: Vec<usize>,
 }
 
@@ -52,10 +42,6 @@ impl Source {
 
         Self {
             path,
-            functions: match runtime {
-                Runtime::Node => functions_in_braces(&bare),
-                Runtime::Python => functions_by_indentation(&bare),
-            },
             line_starts: code.match_indices('\n').map(|(at, _)| at + 1).collect(),
             code,
             bare,
@@ -77,15 +63,6 @@ impl Source {
             .captures_iter(&self.code)
             .map(|found| (found.get_match().start(), found));
         found.filter(|(at, _)| self.code.as_bytes().get(*at) == self.bare.as_bytes().get(*at))
-    }
-
-    /// The outermost function or class that contains a position.
-    pub(super) fn function_at(&self, at: usize) -> Option<Range<usize>> {
-        let next = self.functions.partition_point(|function| function.end <= at);
-        self.functions
-            .get(next)
-            .filter(|function| function.contains(&at))
-            .cloned()
     }
 
     /// The position of the bracket that closes the brackets which contain `at`, or the end of the file.
@@ -181,89 +158,4 @@ fn string_len(text: &str, quote: &str) -> usize {
     }
 
     text.len()
-}
-
-/// The kinds of open brackets in JavaScript.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Bracket {
-    /// The parentheses after `if` and similar words.
-    Condition,
-    /// The parentheses of a method that calls its function at once.
-    Callback,
-    Other,
-}
-
-fn functions_in_braces(bare: &str) -> Vec<Range<usize>> {
-    let mut functions = Vec::new();
-    let mut open = Vec::new();
-    let mut closed = Bracket::Other;
-    // The start of the present function, and the number of brackets around it.
-    let mut present: Option<(usize, usize)> = None;
-
-    for (at, byte) in bare.bytes().enumerate() {
-        let may_begin = present.is_none() && open.last() != Some(&Bracket::Callback);
-        let is_block = || {
-            let earlier = before(bare, at);
-            BEFORE_BLOCK.is_match(earlier) || earlier.ends_with(')') && closed == Bracket::Condition
-        };
-        if may_begin && (byte == b'{' && !is_block() || bare[at..].starts_with("=>")) {
-            present = Some((at, open.len()));
-        }
-
-        match byte {
-            b'(' if present.is_none() && BEFORE_CONDITION.is_match(before(bare, at)) => {
-                open.push(Bracket::Condition)
-            }
-            b'(' if present.is_none() && BEFORE_CALLBACK.is_match(before(bare, at)) => {
-                open.push(Bracket::Callback)
-            }
-            b'(' | b'[' | b'{' => open.push(Bracket::Other),
-            b')' | b']' | b'}' => closed = open.pop().unwrap_or(Bracket::Other),
-            _ => {}
-        }
-
-        // An arrow function without braces ends with its expression.
-        let is_last_line = || !bare[at + 1..].starts_with([' ', '\t', '{']);
-        if let Some((start, depth)) = present
-            && (open.len() < depth
-                || open.len() == depth
-                    && (matches!(byte, b'}' | b',' | b';') || byte == b'\n' && is_last_line()))
-        {
-            functions.push(start..at + 1);
-            present = None;
-        }
-    }
-
-    functions.extend(present.map(|(start, _)| start..bare.len()));
-    functions
-}
-
-fn functions_by_indentation(bare: &str) -> Vec<Range<usize>> {
-    let mut functions: Vec<Range<usize>> = Vec::new();
-    let mut outer_indentation = None;
-    let mut at = 0;
-
-    for line in bare.split_inclusive('\n') {
-        let text = line.trim_start();
-        let indentation = line.len() - text.len();
-        // A closing bracket or quote can be further left than the statement that it ends.
-        let is_statement = !text.is_empty() && !text.starts_with([')', ']', '}', '"', '\'']);
-        outer_indentation = outer_indentation.filter(|outer| !is_statement || indentation > *outer);
-
-        if outer_indentation.is_none()
-            && ["def ", "async def ", "class "]
-                .iter()
-                .any(|word| text.starts_with(word))
-        {
-            outer_indentation = Some(indentation);
-            functions.push(at..at);
-        }
-
-        at += line.len();
-        if let Some(function) = functions.last_mut().filter(|_| outer_indentation.is_some()) {
-            function.end = at;
-        }
-    }
-
-    functions
 }

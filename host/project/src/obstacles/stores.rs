@@ -12,11 +12,13 @@ const LIMITER: &str = "counts in memory, which starts empty in each request, so 
     or use the route's `rateLimit`";
 const LIMITER_WITHOUT_STORE: &str = "counts in memory, which starts empty in each request, so it never limits anyone: use the \
     route's `rateLimit`, which needs no store";
-const SESSIONS: &str = "keeps sessions in memory, which starts empty in each request, so no login lasts: give it a `store`, such \
-    as connect-pg-simple";
+const SESSIONS: &str = "keeps sessions in memory, which starts empty in each request, so no login lasts: give it the store below";
 
 /// Matches the option `store`, but no other use of that word.
 const STORE: &str = r"[{,]\s*store\s*[:,}]|\.store\s*=[^=]";
+
+/// This package also has a client, which limits nothing.
+const BETTER_AUTH: &str = "better-auth";
 
 /// A package whose default store is memory.
 struct Stateful {
@@ -24,58 +26,64 @@ struct Stateful {
     reason: &'static str,
     /// Matches the option that names a store.
     option: &'static str,
-    /// For a limiter, the code of a store that works, or else an empty string.
-    limiter_store: Option<&'static str>,
+    /// The code of a store that works, or an empty string if `reason` has another remedy. Only a cache has none, because it may start empty.
+    store: Option<&'static str>,
 }
 
-const STATEFUL: [Stateful; 8] = [
+const STATEFUL: [Stateful; 9] = [
     Stateful {
         packages: "express-rate-limit express-slow-down hono-rate-limiter",
         reason: LIMITER,
         option: STORE,
-        limiter_store: Some(include_str!("stores/express.txt")),
+        store: Some(include_str!("stores/express.txt")),
     },
     Stateful {
         packages: "@fastify/rate-limit fastify-rate-limit",
         reason: LIMITER,
         option: r"[{,]\s*(store|redis)\s*[:,}]|\.(store|redis)\s*=[^=]",
-        limiter_store: Some(include_str!("stores/fastify.txt")),
+        store: Some(include_str!("stores/fastify.txt")),
     },
     Stateful {
         packages: "flask_limiter slowapi",
         reason: LIMITER,
         option: r"(?s)\bweft://|\bSTORAGE_SCHEME\b.*\bstorage_uri\b",
-        limiter_store: Some(include_str!("stores/python.txt")),
+        store: Some(include_str!("stores/python.txt")),
+    },
+    Stateful {
+        packages: BETTER_AUTH,
+        reason: "counts logins in memory, which starts empty in each request, so it never limits anyone: give it the store below",
+        option: r#"\b(customStorage|secondaryStorage)\b|\bstorage\s*:\s*['"]database|\brateLimit\s*:\s*\{\s*enabled\s*:\s*false"#,
+        store: Some(include_str!("stores/better-auth.txt")),
     },
     Stateful {
         packages: "@nestjs/throttler rate-limiter-flexible express-brute",
         reason: LIMITER_WITHOUT_STORE,
         option: r"[{,]\s*(storage|storeClient)\s*[:,}]",
-        limiter_store: Some(""),
+        store: Some(""),
     },
     Stateful {
         packages: "express-session @fastify/session",
         reason: SESSIONS,
         option: STORE,
-        limiter_store: None,
+        store: Some(include_str!("stores/sessions.txt")),
     },
     Stateful {
         packages: "hono-sessions",
         reason: "keeps sessions in memory, which starts empty in each request, so no login lasts: use its CookieStore",
         option: STORE,
-        limiter_store: None,
+        store: Some(""),
     },
     Stateful {
         packages: "flask_session",
         reason: "keeps sessions in memory or in files, so no login lasts: use the SESSION_TYPE `sqlalchemy`, or Flask's own cookies",
         option: r#"\bSESSION_TYPE\W+sqlalchemy"#,
-        limiter_store: None,
+        store: Some(""),
     },
     Stateful {
         packages: "flask_caching fastapi_cache",
         reason: "keeps its entries in memory, which starts empty in each request: use weft_sdk.kv",
         option: r"\bclass \w+\((\w+\.)*(BaseCache|Backend)\)",
-        limiter_store: None,
+        store: None,
     },
 ];
 
@@ -85,13 +93,11 @@ static STORE_IN_MEMORY: LazyLock<Regex> =
 static OPTIONAL_STORE: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"\b(store|redis)\s*:[^,]*\b(undefined|null)\b"));
 /// Matches the names under which the packages export their middleware.
-static MIDDLEWARE: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)limit|slow|session|default"));
+static MIDDLEWARE: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)limit|slow|session|default|betterAuth"));
 
-/// The packages whose default store would let every request pass.
+/// The packages whose default store fails the build.
 pub(super) fn limiters() -> impl Iterator<Item = &'static str> {
-    let limiters = STATEFUL
-        .iter()
-        .filter(|stateful| stateful.limiter_store.is_some());
+    let limiters = STATEFUL.iter().filter(|stateful| stateful.store.is_some());
     limiters.flat_map(|stateful| stateful.packages.split(' '))
 }
 
@@ -128,6 +134,10 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
         let option = pattern(stateful.option);
         let own = Vec::from_iter(calls.iter().filter(|call| call.package == name));
 
+        if name == BETTER_AUTH && own.is_empty() {
+            continue;
+        }
+
         let lacks_store = |call: &&&Call<'_>| {
             let options = call.options.clone().map(|options| &call.source.code[options]);
             options.is_some_and(|options| !option.is_match(options) || OPTIONAL_STORE.is_match(options))
@@ -147,7 +157,9 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
 
         for place in places {
             obstacles.add_package(place, name, stateful.reason);
-            obstacles.limiter_store = obstacles.limiter_store.or(stateful.limiter_store);
+            obstacles
+                .without_store
+                .extend(stateful.store.map(|store| (name, store)));
         }
     }
 }
@@ -168,7 +180,7 @@ fn calls_of<'s>(source: &'s Source, package: &'static str) -> Vec<Call<'s>> {
         return Vec::new();
     }
 
-    let quoted = format!(r#"['"]{}['"]"#, regex::escape(package));
+    let quoted = format!(r#"['"]{}(?:/minimal)?['"]"#, regex::escape(package));
     let binding = pattern(&format!(
         r"\b(?:import|const|let|var)\s*(?<whole>\w+)?[\s,]*(?:\{{(?<parts>[^{{}}]*)\}})?\s*(?:from\s*|=\s*require\(\s*){quoted}"
     ));

@@ -196,42 +196,24 @@ import "sharp"; // !
 }
 
 #[test]
-fn variables_in_javascript_are_named_if_a_request_changes_them() {
+fn better_auth_needs_a_store_only_where_it_serves_logins() {
+    for (options, mark) in [
+        ("{ database }", "// !"),
+        ("{ rateLimit: { max: 5 } }", "// !"),
+        ("{ rateLimit: { customStorage } }", ""),
+        ("{ rateLimit: { storage: 'database' } }", ""),
+        ("{ rateLimit: { enabled: false } }", ""),
+    ] {
+        assert_marked(
+            NODE,
+            &format!(
+                "\n== server.js\nimport {{ betterAuth }} from 'better-auth';\nbetterAuth({options}); {mark}"
+            ),
+        );
+    }
     assert_marked(
         NODE,
-        r#"
-== server.js
-import { users } from "./data.js"
-let count = 0 // !
-const todos: Todo[] = [] // !
-const models = {}
-const limits = { max: 5 }
-const rows = []
-let pool = null
-names.forEach((name) => { models[name] = load(name) })
-if (isTest) { limits.max = 6 }
-app.get("/count", (req, res) => res.json(++count))
-async function add(todo): Promise<void> { todos.push(todo); pool = connect() }
-app.post("/users", function (req) { users.set(req.id, limits.max); const rows = []; rows.push(1) })
-export default async function (fastify) {
-  const seen = new Set() // !
-  const options = {}
-  options.name = "a"
-  fastify.post("/", async () => { const own = []; own.push(1); seen.add(1) })
-}
-== data.js
-export const users = new Map(); // !
-class Repository {
-  private items = []; // !
-  add(item) { this.items.push(item); }
-}
-class Builder {
-  constructor() { this.parts = []; }
-  add(part) { this.parts.push(part); }
-}
-export const repository = new Repository();
-export const build = () => new Builder();
-"#,
+        "\n== server.js\nimport { createAuthClient } from 'better-auth/client';",
     );
 }
 
@@ -253,16 +235,7 @@ try:
 except ImportError:
     pass
 
-count = 0  # !
-limit = 10
-names = []
-
 def create_app():
-    global count
-    count += 1
-    names = []
-    names.append(query(limit=5))
-    BLOCKLIST.add("a")
     threading.Thread(target=send).start()  # !
     open("a.txt").read()
     open(path("a.txt"), "wb")  # !
@@ -272,7 +245,7 @@ if __name__ == "__main__":
 == shop/models.py
 Base.metadata.create_all(engine)  # !
 == shop/tokens.py
-BLOCKLIST: set[str] = set()  # !
+open("revoked", "w")  # !
 == shop/unused.py
 import numpy
 == requirements.txt

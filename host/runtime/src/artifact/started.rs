@@ -48,6 +48,8 @@ pub enum NoImage {
         reason: String,
         /// The processor time that the start-up has used. It may have been stopped early.
         took: Duration,
+        /// Whether it has attempted a write. Only a component that is deployed already may run nevertheless.
+        writes: bool,
     },
     /// The start-up fails with these settings.
     Failed(String),
@@ -344,7 +346,11 @@ impl Components {
             .starter
             .run(self.sealed(&started.original).await?)
             .await?;
-        let repeats = |reason| NoImage::Repeats { reason, took };
+        let repeats = |reason| NoImage::Repeats {
+            reason,
+            took,
+            writes: false,
+        };
 
         let this = self.clone();
         let digest = started.original.digest;
@@ -376,6 +382,7 @@ impl Components {
             return Err(NoImage::Repeats {
                 reason: "its component is composed, uses WASI 0.3, or cannot be restored".to_owned(),
                 took: Duration::ZERO,
+                writes: false,
             });
         }
 

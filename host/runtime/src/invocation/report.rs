@@ -37,6 +37,8 @@ struct StartUpReport {
     repeat: Option<String>,
     #[serde(default)]
     shares_random_values: bool,
+    /// Whether the invocation itself runs the start-up from now on.
+    is_running: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -95,6 +97,12 @@ impl Invocation {
                 .repeat
                 .as_ref()
                 .inspect(|reason| self.start_up.must_repeat(reason));
+            if let Some(Err(write)) = start_up
+                .is_running
+                .map(|is_running| self.start_up.declare(is_running))
+            {
+                self.causes.note_exception(&write.to_string(), true);
+            }
             if start_up.shares_random_values {
                 self.start_up.share_random_values();
             }

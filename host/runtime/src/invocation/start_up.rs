@@ -25,6 +25,8 @@ pub(crate) struct StartUp(OnceLock<Box<Mutex<Notes>>>);
 #[derive(Default)]
 struct Notes {
     is_running: bool,
+    /// Whether the guest has begun the start-up itself, within an ordinary call.
+    is_declared: bool,
     /// Set if the result is to become an image.
     image: Option<ForImage>,
     /// Set while output may contain secrets that the start-up has read.
@@ -95,6 +97,21 @@ impl StartUp {
         }
 
         notes.write.take().map(WriteAtStartUp).map_or(Ok(()), Err)
+    }
+
+    /// Begins or ends a start-up that the guest runs within an ordinary call. A guest cannot end one that the host has begun.
+    pub(crate) fn declare(&self, is_running: bool) -> Result<(), WriteAtStartUp> {
+        let mut notes = self.notes().lock();
+        if notes.is_running && !notes.is_declared {
+            return Ok(());
+        }
+
+        (notes.is_running, notes.is_declared) = (is_running, is_running);
+        notes
+            .write
+            .take_if(|_| !is_running)
+            .map(WriteAtStartUp)
+            .map_or(Ok(()), Err)
     }
 
     /// Notes a write if the start-up is running. `describe` returns `None` for an operation that only reads.

@@ -3,6 +3,7 @@ import { EventEmitter } from "node:events";
 import { STATUS_CODES } from "unenv/node/internal/http/constants";
 import { served } from "../../runtime/handler.ts";
 import { hooks } from "../../runtime/hooks.ts";
+import { withoutWrites } from "../../runtime/start-up.ts";
 import { targetOf } from "../../runtime/wasi/common.ts";
 import { nextForegroundTimer, whenQuiet } from "../../runtime/wasi/loop.ts";
 import { STATE } from "../../runtime/web/idl.ts";
@@ -181,13 +182,19 @@ function onlyPort(): number {
   return ports[0];
 }
 
+const untilListening = (): Promise<void> => Promise.race([firstListener.promise, whenQuiet(AFTER_RESPONSE_MS)]);
+
+/** Many apps connect to their database after `listen`, and on Node.js that is long done when a request arrives. */
+async function settle(): Promise<void> {
+  if (listening.size === 0) await untilListening();
+  await whenQuiet(SETTLING_MS);
+}
+
 /** Passes a request to the server on `port`, or else to the only server. */
 export async function respond(request: Request, port?: number): Promise<Response> {
-  if (!settled) hooks.isRepeatingStartUp = !!hooks.resume;
-  if (listening.size === 0) await Promise.race([firstListener.promise, whenQuiet(AFTER_RESPONSE_MS)]);
-  // Many apps connect to their database after `listen`, and on Node.js that is long done when a request arrives.
-  if (hooks.resume) await (settled ??= whenQuiet(SETTLING_MS));
-  hooks.isRepeatingStartUp = false;
+  // A Worker's handler may be writing while it waits for its server.
+  if (hooks.resume) await (settled ??= port ? settle() : withoutWrites(settle));
+  else if (listening.size === 0) await untilListening();
 
   const server = listening.get(port ?? onlyPort());
   if (!server)

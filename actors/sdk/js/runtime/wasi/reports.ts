@@ -10,7 +10,7 @@ export interface Report {
   message?: string;
   fields?: unknown;
   exception?: { type: string; message: string; place?: string; uncaught: boolean };
-  "start-up"?: { repeat?: string; "shares-random-values"?: boolean };
+  "start-up"?: { repeat?: string; "shares-random-values"?: boolean; "is-running"?: boolean };
 }
 
 /** The result of `check-write` by which a host says that it reads reports of routes. */

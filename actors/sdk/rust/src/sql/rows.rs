@@ -1,23 +1,20 @@
 //! Converts rows to ordinary values, through serde.
 //!
-//! Serde treats an absent `Option` as `None`, and hides the types of flattened fields. So before the conversion, [`absent`] and
-//! [`flattened`] learn about the wanted type from *trials*, which deserialize made-up rows.
+//! Serde treats an absent `Option` as `None`, and hides the names of flattened fields. So before the conversion, this module
+//! and [`absent`] learn about the wanted type from *trials*, which deserialize made-up rows.
 
 mod absent;
 mod field;
-mod flattened;
 #[cfg(test)]
 mod tests;
 
 use std::any::type_name;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::fmt;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use serde::de::value::StrDeserializer;
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, Error as _, Expected, MapAccess, SeqAccess, Unexpected, Visitor,
-};
+use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, Expected, MapAccess, SeqAccess, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 
 use self::field::{Field, Form};
@@ -56,31 +53,35 @@ pub(super) fn convert<T: DeserializeOwned>(
         .iter()
         .map(|name| Form::of_type(name))
         .chain(std::iter::repeat(Form::Plain));
-    let mut columns = Vec::from_iter(
+    let columns = Vec::from_iter(
         columns
             .into_iter()
             .zip(forms)
             .map(|(name, form)| Column { name, form }),
     );
 
-    let mut undecided = Vec::new();
     match shape_of::<T>() {
-        Shape::Struct(fields) => {
-            absent::check::<T>(fields, &columns, first).map_err(|error| failed(1, error))?
-        }
-        Shape::Map => {
-            undecided = flattened::prepare::<T>(&mut columns, first).map_err(|error| failed(1, error))?
-        }
-        Shape::Other => {}
+        Shape::Struct(fields) => absent::check::<T>(fields, &columns, first),
+        Shape::Map if has_flattened_field::<T>() => Err(Error::custom(
+            "`#[serde(flatten)]` would hide a missing column: list all fields in one struct",
+        )),
+        Shape::Map | Shape::Other => Ok(()),
     }
+    .map_err(|error| failed(1, error))?;
 
-    let convert_row = |(number, values): (usize, Vec<Value>)| {
-        if !undecided.is_empty() {
-            flattened::choose_forms::<T>(&mut columns, &mut undecided, &values);
-        }
-        read(&columns, values, None).map_err(|error| failed(number, error))
-    };
+    let convert_row = |(number, values)| read(&columns, values, None).map_err(|error| failed(number, error));
     (1..).zip(rows).map(convert_row).collect()
+}
+
+/// Such a struct puts the value of an unknown column aside.
+fn has_flattened_field<T: DeserializeOwned>() -> bool {
+    let unknown = Column {
+        name: "\0".to_owned(),
+        form: Form::Plain,
+    };
+    let trial = Trial::default();
+    let _ = read::<T>(&[unknown], vec![Value::Null], Some(&trial));
+    trial.is_buffered.get()
 }
 
 fn read<T: DeserializeOwned>(
@@ -120,8 +121,8 @@ struct Trial {
     shape: Cell<Shape>,
     /// Identifies the field that the last name has selected.
     field: Cell<u64>,
-    /// For each column, whether serde has put its value aside for a flattened field.
-    is_buffered: RefCell<Vec<bool>>,
+    /// Whether serde has put the last value aside for a flattened field.
+    is_buffered: Cell<bool>,
 }
 
 /// Why a row does not fit.
@@ -153,21 +154,6 @@ impl serde::de::Error for Error {
 
     fn invalid_length(len: usize, _: &dyn Expected) -> Self {
         Self::TooShort(len)
-    }
-
-    fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        flattened::note_rejection(found);
-        Self::Other(format!("invalid type: {found}, expected {expected}"))
-    }
-
-    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        flattened::note_rejection(found);
-        Self::Other(format!("invalid value: {found}, expected {expected}"))
-    }
-
-    fn duplicate_field(name: &'static str) -> Self {
-        flattened::note_duplicate();
-        Self::Other(format!("duplicate field `{name}`"))
     }
 }
 
@@ -287,8 +273,7 @@ impl<'de> MapAccess<'de> for Row<'_> {
             let name = type_name::<V::Value>();
             trial
                 .is_buffered
-                .borrow_mut()
-                .push(name.starts_with("serde") && name.contains("::content::Content"));
+                .set(name.starts_with("serde") && name.contains("::content::Content"));
         }
         self.read(|field| seed.deserialize(field))
     }

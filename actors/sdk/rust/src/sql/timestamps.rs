@@ -57,7 +57,7 @@ pub(super) fn from_sql<T>(text: String) -> String {
 }
 
 /// Converts a timestamp. A time without a zone is in UTC, like SQLite's `CURRENT_TIMESTAMP`.
-pub(super) fn to_rfc_3339(text: &str, needs_zone: bool) -> Option<String> {
+fn to_rfc_3339(text: &str, needs_zone: bool) -> Option<String> {
     let Parts {
         date,
         time,

@@ -3,7 +3,9 @@
 import asyncio
 import os
 
+import requests
 from fastapi_users.password import PasswordHelper
+from requests.adapters import HTTPAdapter, Retry
 
 from weft_sdk import kv
 from weft_sdk.http import Request, Response
@@ -18,7 +20,18 @@ async def write(key: str) -> None:
     kv.open().set(key, "written")
 
 
+def ask(method: str, port: str, retries: int) -> str:
+    session = requests.Session()
+    session.mount("http://", HTTPAdapter(max_retries=Retry(retries, status_forcelist=[503])))
+    try:
+        return str(session.request(method, f"http://127.0.0.1:{port}").status_code)
+    except requests.RequestException as error:
+        return type(error).__name__
+
+
 async def app(request: Request) -> Response:
+    if port := request.query.get("port"):
+        return Response(ask(request.query["method"], port, int(request.query["retries"])))
     if request.query.get("hash"):
         return Response(PasswordHelper().hash("secret"))
     if key := request.query.get("read"):

@@ -36,7 +36,7 @@ const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** Returns the app, and the options of a request for each of its paths. */
 export async function middleware() {
-  const logged = [];
+  const logged = []; // weft: disposable
   const { n, e, kty, kid, alg } = RSA;
   const uses = {
     basicAuth: [basicAuth({ username: "é", password: "b" }), { headers: { authorization: "Basic w6k6Yg==" } }],

@@ -19,7 +19,7 @@ fn obstacles_of(project: &Folder, build: &str, file: &str, code: &str) -> String
 }
 
 #[test]
-fn validate_and_build_list_the_same_obstacles_and_keep_their_exit_codes() {
+fn validate_and_build_list_the_same_obstacles_and_only_a_limiter_fails_the_build() {
     guest(guests::HELLO);
     let project = Folder::empty();
     let build = "cp $GUESTS/hello.wasm web.wasm; true .weft-sdk/js/build.js web --main server.js";
@@ -45,7 +45,7 @@ fn validate_and_build_list_the_same_obstacles_and_keep_their_exit_codes() {
         "require('node-cron');\nrequire('express-rate-limit');",
     );
     for _ in 0..2 {
-        assert_has(&project.run("weft build"), limiter);
+        assert_has(&project.fails("weft build"), limiter);
     }
 }
 
@@ -61,6 +61,36 @@ mod languages {
     }
 
     #[test]
+    fn better_auth_limits_logins_with_the_store_that_its_error_shows_and_builds_beside_mcp() {
+        let build = "node .weft-sdk/js/build.js web --main a.js";
+        let imports = "import { McpServer } from '@modelcontextprotocol/server'; import { betterAuth } from 'better-auth';";
+        let store = shown_store(build, "a.js", &format!("{imports} betterAuth({{}});"));
+        let options = "baseURL: 'http://a.test', secret: process.env.KEY, emailAndPassword: { enabled: true }, rateLimit: { customStorage }";
+
+        let project = Folder::empty();
+        project.write(
+            "package.json",
+            r#"{ "dependencies": { "@modelcontextprotocol/server": "*", "better-auth": "1.7.33" } }"#,
+        );
+        project.write(
+            "api/app.js",
+            &format!("{imports}\n{store}\nconst auth = betterAuth({{ {options} }});\nexport default {{ fetch: (request) => McpServer && auth.handler(request) }};"),
+        );
+        project.write(
+            "app.yaml",
+            "{ apiVersion: weft/v1, name: a, providers: { keys: { backend: redb } }, routes: [{ actor: api }], actors: { api: { \
+             component: build/api.wasm, build: node .weft-sdk/js/build.js api --worker --main api/app.js, \
+             env: { KEY: only-a-test-0123456789-0123456789 }, links: { wasi:keyvalue: { provider: keys } } } } }",
+        );
+
+        let log_in = r#"curl -s -o /dev/null -w "%{http_code} " --json "{\"email\":\"a@a.test\",\"password\":\"wrong\"}" "$WEFT_URL/api/auth/sign-in/email?[1-4]""#;
+        assert_has(
+            &project.run(&format!("weft test -- sh -c '{log_in}'")),
+            "401 401 401 429",
+        );
+    }
+
+    #[test]
     fn habits_of_existing_services_work_or_cause_a_warning() {
         let project = Folder::empty();
         project.run(&format!("cp -r '{ROOT}/actors/sdk/tests/habits/.' ."));
@@ -68,6 +98,7 @@ mod languages {
         for (package, name) in [
             ("express-rate-limit", "storeFor"),
             ("@fastify/rate-limit", "Store"),
+            ("express-session", "sessions"),
         ] {
             let build = "node .weft-sdk/js/build.js web --main a.js";
             let store = shown_store(build, "a.js", &format!("require('{package}');"));

@@ -147,7 +147,7 @@ mod languages {
         );
 
         let with_feature = project.run(
-            r#"sed -i 's/\["strict-rows"/&, "tokio"/' Cargo.toml; weft build; cargo test --package api"#,
+            r#"sed -i 's/rust-actor"/&, features = ["tokio"]/' Cargo.toml; weft build; cargo test --package api"#,
         );
         assert!(!with_feature.contains("warning"), "{with_feature}");
         assert_has(&with_feature, "1 passed");

@@ -215,9 +215,15 @@ mod languages {
         for (code, message, fails) in [
             ("crypto.randomUUID();", "cannot use secure random numbers", true),
             ("kv.open().get('a');", "cannot use stores", true),
+            ("Math.random();", "cannot use Math.random", true),
             (
-                "'a'.localeCompare('b');",
-                "localeCompare compares code points",
+                "let n = 0; app.get('/n', (c) => c.json(n++));",
+                "`n` is changed at",
+                true,
+            ),
+            (
+                "app.get('/n', (c) => c.json(new Intl.Segmenter()));",
+                "Intl.Segmenter is not available",
                 false,
             ),
         ] {

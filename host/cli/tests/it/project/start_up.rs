@@ -147,7 +147,18 @@ mod languages {
                 "sed -i '1s/^/globalThis.ballast = new Uint8Array(5 << 20).fill(1);/' api/app.js",
             )
             .await;
+        // A deployed component stays accepted, but the host refuses its write.
         served.assert_repeated("write", "attempts a write").await;
+        assert_eq!(served.weft.get("/").await.status, 500);
+        served
+            .project
+            .run("cd app; sed -i 's/the actor starts/it starts/' api/app.js; weft build");
+        let (is_deployed, output) = served.deploy("write").await;
+        assert!(
+            !is_deployed && output.contains("move other writes into a handler"),
+            "{output}"
+        );
+
         served
             .assert_repeated("time", "api/app.js:9 takes the time")
             .await;
@@ -177,5 +188,19 @@ mod languages {
             .assert_repeated("pool", "takes 64 secure random bytes")
             .await;
         assert_ne!(served.answer().await["own"], served.answer().await["own"]);
+
+        for value in [
+            "secrets.token_hex()",
+            "uuid.uuid4()",
+            "random.Random()",
+            "random.choice('ab')",
+        ] {
+            let code = format!("import random, secrets, uuid\nOWN = {value}\ndef app(request): ...\n");
+            served.project.write("app/api/app.py", &code);
+            assert_has(
+                &served.project.fails("cd app; weft build"),
+                "api/app.py:2: top-level code takes a random value",
+            );
+        }
     }
 }

@@ -1,11 +1,8 @@
 //! Finds the fields of a struct that have no column, and that serde would silently read as `None`.
 
-use std::any::type_name;
-
 use serde::de::DeserializeOwned;
 
 use super::{Column, Error, Form, Trial, read};
-use crate::report;
 use crate::sql::Value;
 
 /// Checks the columns of a result against the `names` of the fields of `T`. `row` is any row of the result.
@@ -33,24 +30,16 @@ pub(super) fn check<T: DeserializeOwned>(
         }
     }
 
-    for at in options_without_default::<T>(&sources, columns, row) {
-        let problem = format!(
-            "the result has no column for the field `{}`",
-            fields[at].join("` or `")
-        );
-        let remedy = "select that column, or add `#[serde(default)]` to the field";
-        if cfg!(feature = "strict-rows") {
-            return Err(Error::Other(format!("{problem}: {remedy}")));
-        }
-        report::warn_once(&format!(
-            "{problem} of {}, so the field is always `None`: {remedy}",
-            type_name::<T>()
-        ));
+    match options_without_default::<T>(&sources, columns, row).first() {
+        Some(at) => Err(Error::Other(format!(
+            "the result has no column for the field `{}`: select that column, or add `#[serde(default)]` to the field",
+            fields[*at].join("` or `")
+        ))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
-pub(super) fn misspelt(field: &str, column: &str) -> Error {
+fn misspelt(field: &str, column: &str) -> Error {
     Error::Other(format!(
         "the result has no column for the field `{field}`, but it has the unused column `{column}`: write \
          `{column} AS \"{field}\"` in the query, or add `#[serde(alias = \"{column}\")]` to the field"

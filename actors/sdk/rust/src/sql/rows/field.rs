@@ -17,16 +17,8 @@ pub(super) enum Form {
     Plain,
     /// The text is a document.
     Json,
-    /// The text is an array of Postgres.
-    Array,
     /// The text is an array of documents.
     JsonArray,
-    /// The text is a timestamp, which gets a zone if it has none.
-    ZonedTime,
-    /// The text is a timestamp.
-    Time,
-    /// The integer is 0 or 1.
-    Boolean,
     /// A trial has no value at this position.
     Absent,
 }
@@ -104,13 +96,7 @@ impl<'de> Deserializer<'de> for Field {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match (&self.0, self.1) {
             (Value::Text(text), Form::Json) => parse(text, |json| json.deserialize_any(visitor)),
-            (Value::Text(_), Form::Array | Form::JsonArray) => self.deserialize_seq(visitor),
-            (Value::Text(text), Form::Time | Form::ZonedTime)
-                if let Some(time) = timestamps::to_rfc_3339(text, self.1 == Form::ZonedTime) =>
-            {
-                visitor.visit_string(time)
-            }
-            (_, Form::Boolean) => self.deserialize_bool(visitor),
+            (Value::Text(_), Form::JsonArray) => self.deserialize_seq(visitor),
             _ => self.plain(visitor),
         }
     }

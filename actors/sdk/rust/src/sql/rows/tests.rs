@@ -144,17 +144,13 @@ fn a_column_that_is_spelt_differently_is_an_error_that_names_the_field_and_the_c
             (column, text("today")),
         ];
 
-        for error in [
-            row::<Token>(&given).unwrap_err(),
-            row::<Owned<Token>>(&given).unwrap_err(),
-        ] {
-            assert!(
-                error.contains(&format!(
-                    "field `{field}`, but it has the unused column `{column}`"
-                )),
-                "{error}"
-            );
-        }
+        let error = row::<Token>(&given).unwrap_err();
+        assert!(
+            error.contains(&format!(
+                "field `{field}`, but it has the unused column `{column}`"
+            )),
+            "{error}"
+        );
     }
     assert!(row::<Token>(&[("id", Value::Integer(7)), ("revokedat", Value::Null)]).is_err());
 }
@@ -172,15 +168,11 @@ fn only_an_absent_option_without_a_default_is_objected_to() {
         );
 
         let forgotten = row::<Token>(&[(name, Value::Integer(7))]);
-        if cfg!(feature = "strict-rows") {
-            assert!(
-                forgotten
-                    .unwrap_err()
-                    .contains("no column for the field `revokedAt`")
-            );
-        } else {
-            assert_eq!(forgotten, Ok(expected()));
-        }
+        assert!(
+            forgotten
+                .unwrap_err()
+                .contains("no column for the field `revokedAt`")
+        );
     }
 
     #[derive(Debug, Default, PartialEq, Deserialize)]
@@ -225,106 +217,14 @@ fn a_document_is_parsed_unless_its_field_is_a_string() {
 }
 
 #[test]
-fn flattened_fields_read_what_other_fields_read() {
-    #[derive(Debug, PartialEq, Deserialize)]
-    struct Times {
-        created: DateTime<Utc>,
-        deleted: Option<jiff::Timestamp>,
-        local: NaiveDateTime,
-        label: String,
+fn a_flattened_struct_is_refused_whichever_columns_the_row_has() {
+    let given = [("owner", text("Ada")), ("id", Value::Integer(7))];
+    for count in [1, 2] {
+        assert!(
+            row::<Owned<Option<Token>>>(&given[..count])
+                .unwrap_err()
+                .contains("serde(flatten)")
+        );
     }
-    #[derive(Debug, PartialEq, Deserialize)]
-    struct Others {
-        is_paid: bool,
-        total: f64,
-        tags: Vec<String>,
-        settings: serde_json::Value,
-        raw: String,
-    }
-    #[derive(Debug, PartialEq, Deserialize)]
-    struct Both {
-        id: u8,
-        #[serde(flatten)]
-        times: Times,
-        #[serde(flatten)]
-        others: Others,
-    }
-
-    let columns = [
-        "is_paid",
-        "total",
-        "tags",
-        "settings::jsonb",
-        "raw::json",
-        "id",
-        "created",
-        "deleted",
-        "local",
-        "label",
-        "unused",
-    ];
-    let noon = || text("2026-03-01 12:00:00");
-    let values = |deleted: Value| {
-        let others = [
-            Value::Integer(1),
-            text("90.50"),
-            text("{a,b}"),
-            text("[1]"),
-            text("[2]"),
-            Value::Integer(7),
-        ];
-        Vec::from_iter(others.into_iter().chain([
-            text("2026-03-01 13:00:00+01"),
-            deleted,
-            noon(),
-            noon(),
-            noon(),
-        ]))
-    };
-    let given = || vec![values(Value::Null), values(noon())];
-
-    let both = rows::<Both>(&columns, given()).unwrap();
-    let times = rows::<Times>(&columns, given()).unwrap();
-    let others = rows::<Others>(&columns, given()).unwrap();
-    assert_eq!(
-        Vec::from_iter(both.iter().map(|row| &row.times)),
-        Vec::from_iter(&times)
-    );
-    assert_eq!(
-        Vec::from_iter(both.iter().map(|row| &row.others)),
-        Vec::from_iter(&others)
-    );
-}
-
-#[test]
-fn a_flattened_map_takes_every_column() {
-    let read = row::<Owned<serde_json::Map<_, _>>>(&[("owner", text("Ada")), ("first_name", text("A"))]);
-    assert_eq!(read.unwrap().inner["first_name"], "A");
-}
-
-#[test]
-fn a_flattened_option_and_a_flattened_string_do_not_depend_on_other_rows() {
-    #[derive(Debug, PartialEq, Deserialize)]
-    struct Payment {
-        paid_at: DateTime<Utc>,
-        raw: String,
-    }
-    let columns = ["owner", "paid_at", "raw::jsonb"];
-    let paid = |raw: &str| vec![text("Ada"), text("2026-03-01 12:00:00+00"), text(raw)];
-    let given = vec![
-        vec![text("Ada"), Value::Null, Value::Null],
-        paid(r#""x""#),
-        paid("{}"),
-        paid(r#""x""#),
-    ];
-
-    let read = rows::<Owned<Option<Payment>>>(&columns, given).unwrap();
-    let raw = Vec::from_iter(
-        read.iter()
-            .map(|row| row.inner.as_ref().map(|payment| payment.raw.as_str())),
-    );
-    assert_eq!(raw, [None, Some(r#""x""#), Some("{}"), Some(r#""x""#)]);
-
-    let misspelt = rows::<Owned<Option<Payment>>>(&["owner", "paidAt", "raw"], vec![paid("")]);
-    assert!(misspelt.unwrap_err().contains("unused column `paidAt`"));
+    assert_eq!(row::<serde_json::Map<_, _>>(&given).unwrap().len(), 2);
 }

@@ -1,0 +1,293 @@
+// Runs the checks for state in memory against their cases, in JavaScript and in Python. `npm run check` runs this file.
+//
+// In a project, `== FILE` begins a file, and the first file is the first module. Each line that the check must name ends with ` !`.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { mkdirSync, mkdtempDisposableSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname } from "node:path";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { buildSync } from "esbuild";
+import { SourceMap } from "../js/tools/source-map.js";
+import { changedState } from "../js/tools/state.js";
+
+function ofJavaScript(main) {
+  const { outputFiles, metafile } = buildSync({
+    absWorkingDir: process.cwd(),
+    entryPoints: [main],
+    outfile: "build/a.js",
+    bundle: true,
+    format: "esm",
+    sourcemap: "external",
+    metafile: true,
+    write: false,
+  });
+  const [map, code] = outputFiles.map(({ text }) => text);
+  return changedState({ code, map: SourceMap.of(map), metafile, output: metafile.outputs["build/a.js"] });
+}
+
+function ofPython() {
+  const script = `from pathlib import Path; from weft_build.state import changed_state
+print(*changed_state({file: file.read_bytes() for file in Path().rglob("*.py")}, ["."], "create_app"), sep="\\n")`;
+  const env = { ...process.env, PYTHONPATH: fileURLToPath(new URL("../python", import.meta.url)) };
+  return execFileSync("python3", ["-Bc", script], { env, encoding: "utf8" }).split("\n").filter(Boolean);
+}
+
+/** Each rule has a project in JavaScript and a project in Python. */
+const RULES = {
+  "a request changes a variable or a container": [
+    `== app.ts
+    let count = 0; // !
+    let notice: string | null = null; // !
+    const revoked = new Set<string>(); // !
+    const todos = [{ id: 1 }]; // !
+    const byUser: Record<string, string[]> = {}; // !
+    const db = { orders: [] as number[] }; // !
+    const limits = { max: 5 };
+    app.post("/a", (req) => { count++; notice = req.body.text; revoked.add(limits.max); db.orders.push(1); });
+    app.post("/b", (req) => { const todo = todos.find((one) => one.id === req.id); todo.done = true; });
+    app.post("/c", (req) => { delete byUser[req.id]; });`,
+    `== app.py
+    import collections, itertools, random
+    count = 0  # !
+    notice = None  # !
+    revoked: set[str] = set()  # !
+    todos = [{"id": 1}]  # !
+    by_user = collections.defaultdict(list)  # !
+    ids = itertools.count(1)  # !
+    generator = random.Random(7)  # !
+    limits = {"max": 5}
+    @app.post("/a")
+    def change(text):
+        global count, notice
+        count += 1
+        notice = text
+        revoked.add(limits["max"])
+        by_user[text].append(next(ids), generator.random())
+        for todo in todos:
+            todo["done"] = True`,
+  ],
+  "the state is in another module": [
+    `== app.js
+    import { users } from "./users.js";
+    const { tokens, remember } = require("./tokens.cjs");
+    const items = require("./items.json");
+    app.post("/", (req) => { users.set(req.id, 1); tokens.push(1); remember(req); items.push(req); });
+    == users.js
+    export const users = new Map(); // !
+    == tokens.cjs
+    let last; // !
+    const tokens = []; // !
+    module.exports = { tokens, remember(request) { last = request.url; } };
+    == items.json
+    [ !
+    ]`,
+    `== shop/main.py
+    from . import users
+    from shop.tokens import BLOCKLIST as blocked
+    def handle(request):
+        users.ALL[request.id] = 1
+        users.count += 1
+        blocked.add(request.token)
+    == shop/users.py
+    ALL = {}  # !
+    count = 0  # !
+    == shop/tokens.py
+    BLOCKLIST = set()  # !`,
+  ],
+  "the state is in an object or a closure of the top-level code": [
+    `== app.js
+    class Repository {
+      items = []; // !
+      add(item) { this.items.push(item); }
+    }
+    class Builder {
+      constructor() { this.parts = []; }
+      add(part) { this.parts.push(part); this.isEmpty = false; }
+    }
+    const repository = new Repository();
+    function limiter() {
+      const hits = new Map(); // !
+      return (req) => hits.set(req.ip, 1);
+    }
+    app.use(limiter(), (req) => repository.add(new Builder().add(req)));
+    export default async function (fastify) {
+      const seen = new Set(); // !
+      fastify.post("/", async () => { const own = []; own.push(1); seen.add(1); });
+    }`,
+    `== app.py
+    class Repository:
+        def __init__(self):
+            self.items = []  # !
+        def add(self, item):
+            self.items.append(item)
+        def unused(self):
+            self.is_closed = True
+    class Builder:
+        def __init__(self):
+            self.parts = []
+        def add(self, part):
+            self.parts.append(part)
+            self.is_empty = False
+    repository = Repository()
+    def create_app():
+        seen = set()  # !
+        @app.post("/")
+        def handle(request):
+            own = []
+            own.append(1)
+            seen.add(repository.add(Builder().add(request)))`,
+  ],
+  "top-level code may change its own state": [
+    `== app.js
+    const db = require("./db.cjs");
+    const models = {};
+    let [isReady, isClosing] = [false, false];
+    const register = (name) => { models[name] = load(name); };
+    names.forEach((name) => register(name));
+    process.on("SIGTERM", () => { isClosing = true; });
+    (async () => { await db.connect(); app.listen(80, () => { isReady = true; }); })();
+    == db.cjs
+    let pool;
+    exports.connect = async () => { pool = await open(); };`,
+    `== app.py
+    from contextlib import asynccontextmanager
+    models = {}
+    pool = None
+    def register(function):
+        models[function.__name__] = function
+        return function
+    def connect():
+        global pool
+        pool = open_pool()
+    @register
+    def first(): ...
+    @asynccontextmanager
+    async def lifespan(app):
+        connect()
+        models["a"] = load()
+        yield
+        models.clear()
+    app = FastAPI(lifespan=lifespan)
+    if __name__ == "__main__":
+        connect()`,
+  ],
+  "lazy initialization passes, but a lock and a first value from a request do not": [
+    `== app.js
+    let pool, client = null, ready, table;
+    let isRunning = false; // !
+    let owner; // !
+    let hits;
+    let isPrepared = false;
+    function createFolders() { isPrepared = true; }
+    export const upload = () => { if (!isPrepared) createFolders(); };
+    export const getPool = () => (pool ??= connect());
+    export function getClient() { if (client) return client; client = new Client(); return client; }
+    export function prepare() { if (ready === undefined) ready = load().catch(() => { ready = undefined; }); }
+    export function lookUp() { if (!table) { table = {}; table.a = 1; } }
+    export async function run() { if (isRunning) return; isRunning = true; await work(); isRunning = false; }
+    export function claim(req) { if (!owner) owner = req.user; }
+    const getHits = () => (hits ??= new Map()); // !
+    export const hit = (ip) => getHits().set(ip, 1);`,
+    `== app.py
+    pool = None
+    client = None
+    is_running = False  # !
+    owner = None  # !
+    instances = {}
+    neighbours = {}
+    running = set()
+    def get_neighbours():
+        if not neighbours:
+            neighbours["a"] = "s"
+    def start(cls, work):
+        instances[cls] = cls()
+        task = asyncio.create_task(work)
+        running.add(task)
+    def get_pool():
+        global pool
+        if pool is None:
+            pool = connect()
+    def get_client():
+        global client
+        if client:
+            return client
+        client = Client()
+    def run():
+        global is_running
+        if not is_running:
+            is_running = True
+            is_running = False
+    def claim(request):
+        global owner
+        if not owner:
+            owner = request.user`,
+  ],
+  "a name that is assigned many times takes no long search": [
+    `== app.js
+    export function find(query) { ${"query = query.where();".repeat(40)} }`,
+    `== app.py
+    def find(query): ${"query = query.where(); ".repeat(40)}`,
+  ],
+  "local names, clients of stores and disposable values pass": [
+    `== app.js
+    import { createClient } from "redis";
+    const rows = [];
+    const stores = { redis: createClient(), service: { add() {} } };
+    const cache = new Map(); // weft: disposable
+    const counted = []; // !
+    // weft: disposable, because it only saves time
+    let last = 0;
+    app.get("/", (req, { rows }) => { rows.push(1); stores.redis.set("a"); stores.service.add(); app.set("b"); });
+    app.get("/a", () => { cache.set(1, 2); counted.push(1); last++; const copy = [...rows]; copy.push(1); });
+    == node_modules/redis/index.js
+    const clients = [];
+    export const createClient = () => clients.push(1);`,
+    `== app.py
+    rows = []
+    stores = {"redis": connect()}
+    session = Session()
+    cache = {}  # weft: disposable
+    counted = []  # !
+    # weft: disposable, because it only saves time
+    last = 0
+    def show(rows):
+        rows.append(1)
+        stores["redis"].delete("a")
+        session.add(1)
+    def count():
+        global last
+        cache[1] = 2
+        counted.append(1)
+        last += 1
+        copy = list(rows)
+        copy.append(1)`,
+  ],
+};
+
+for (const [rule, projects] of Object.entries(RULES)) {
+  for (const [project, check] of projects.map((project, at) => [project, [ofJavaScript, ofPython][at]])) {
+    for (const [start, lineEnd] of [
+      ["", "\n"],
+      ["\ufeff", "\r\n"],
+    ]) {
+      test(`${rule} (${check.name}, ${JSON.stringify(lineEnd)})`, () => {
+        using folder = mkdtempDisposableSync(`${tmpdir()}/state-`);
+        process.chdir(folder.path);
+
+        const files = project.replace(/^ {4}/gm, "").split(/^== /m).slice(1);
+        const marked = files.flatMap((file) => {
+          const [name, ...lines] = file.split("\n");
+          mkdirSync(dirname(name), { recursive: true });
+          writeFileSync(name, start + lines.map((line) => line.replace(/ !$/, "")).join(lineEnd));
+          return lines.flatMap((line, at) => (line.endsWith(" !") ? [`${name}:${at + 1}`] : []));
+        });
+
+        const found = check(files[0].split("\n")[0]);
+        process.chdir(tmpdir());
+        assert.deepEqual(found.map((line) => line.split(": ")[0]).sort(), marked.sort(), found.join("\n"));
+      });
+    }
+  }
+}
