@@ -140,8 +140,7 @@ fn check_compile_error(project: &Folder, dev: &mut Terminal, language: &str) {
 #[tokio::test]
 async fn actor_in_go_uses_each_part_of_its_sdk() {
     let lint = "GOOS=wasip1 GOARCH=wasm CGO_ENABLED=0 go vet -trimpath ./api weft/internal/report weft/invocation weft/kv weft/logs weft/sql weft/web weft/wit/...";
-    // `main` runs without secrets, but a handler sees them.
-    check_sdk("go", lint, r#"goroutine "" sesame"#).await;
+    check_sdk("go", lint, r#"goroutine "sesame" sesame"#).await;
 }
 
 #[test]
