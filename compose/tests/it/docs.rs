@@ -85,6 +85,10 @@ fn every_manifest_in_the_documentation_is_valid() {
             if name == "own-nats.md" && block.starts_with("nats: ") {
                 continue;
             }
+            // This is an overlay, which the drill of that page deploys.
+            if name == "production.md" && block.starts_with("routes:\n  \"*\"") {
+                continue;
+            }
             let text = completed(&block);
             if let Err(faults) = parse(&name, &text) {
                 panic!("the example at {name}:{line} is wrong: {faults}\n{text}");

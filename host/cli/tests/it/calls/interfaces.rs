@@ -150,7 +150,8 @@ async fn compatible_changes_work_in_either_order_and_roll_back() {
 
     // Both revisions get calls, and each call is converted for the revision that it reaches.
     let gradual = pay(&changed, "rollout: { steps: [50%], each: 1h }");
-    host.cli(&["deploy", &gradual.arg(), "--detach"]).await;
+    host.cli(&["deploy", &gradual.arg(), "--detach", "--break-callers"])
+        .await;
     lattice.hosts[1].cli_until(&["get", "rollouts"], "at 50%").await;
     for _ in 0..6 {
         check().await;

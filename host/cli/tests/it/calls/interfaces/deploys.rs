@@ -60,7 +60,14 @@ async fn protected_app_refuses_each_breaking_change_and_nothing_changes() {
         "`ping`",
     );
     // What is broken already blocks no other change.
-    deploy(&host, &pay(&with(NEW_FIELD), PROTECTED)).await;
+    deploy(
+        &host,
+        &pay(
+            &with(["payee: string", "payee: string, memo: option<u8>"]),
+            PROTECTED,
+        ),
+    )
+    .await;
 
     let data = host.stop();
     let delete = [
@@ -345,7 +352,8 @@ mod slow {
                 &refusal,
                 "another app calls `transfer` of default/pay/charges, which took (payer, payee)",
             );
-            deploy(&host, &callee(&with(NEW_FIELD))).await;
+            host.cli(&["deploy", &callee(&with(NEW_FIELD)).arg(), "--break-callers"])
+                .await;
         }
     }
 }
