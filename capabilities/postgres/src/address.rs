@@ -55,6 +55,8 @@ pub struct Reach {
     pub files: Vec<PathBuf>,
     /// The name of the database, followed by the `options` that may select a schema.
     pub database: String,
+    /// The role that logs in.
+    pub user: String,
 }
 
 /// A parameter: as it is written, its key and its value.
@@ -109,6 +111,7 @@ impl Address {
         let name = config.get_dbname().or(config.get_user()).unwrap_or_default();
 
         Ok(Reach {
+            user: config.get_user().unwrap_or_default().to_owned(),
             database: format!("{name} {}", config.get_options().unwrap_or_default()),
             servers: address
                 .servers()

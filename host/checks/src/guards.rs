@@ -2,10 +2,12 @@
 //!
 //! Both sets of routes answer sample requests, so that the host's own routing table decides which route takes a request.
 
+use std::collections::BTreeMap;
+
 use http::Request;
 use http::header::HOST;
 use weft_compose::trigger::route::normal_path;
-use weft_compose::{FaultKind, Faults, Manifest, RouteRecord};
+use weft_compose::{ActorName, FaultKind, Faults, Manifest, RouteRecord};
 use weft_runtime::routes::{Route, Routes};
 
 /// The methods that stand for all, beside those that a route lists.
@@ -49,7 +51,8 @@ pub fn check<'a>(
     deployed: Vec<&'a RouteRecord>,
     is_rollback: bool,
 ) -> Result<(), Faults> {
-    let Some((guarded, open)) = opened(deployed, manifest) else {
+    let exists = |actor: &ActorName| manifest.actors.contains_key(actor.name());
+    let Some((guarded, open)) = opened(deployed, &Vec::from_iter(manifest.routes()), exists) else {
         return Ok(());
     };
 
@@ -70,10 +73,34 @@ pub fn check<'a>(
     Err(manifest.fault(span, FaultKind::Found(text)).into())
 }
 
-/// A deployed route with `jwt`, and the route of `manifest` that would serve some of its requests to everybody.
+/// Describes a path of the `deployed` routes of all apps that the `imported` routes would open.
+pub fn opened_by_import<'a>(
+    deployed: impl Iterator<Item = &'a RouteRecord>,
+    imported: impl Iterator<Item = &'a RouteRecord>,
+) -> Option<String> {
+    let mut apps = BTreeMap::<_, [Vec<_>; 2]>::new();
+    for (side, route) in deployed
+        .map(|route| (0, route))
+        .chain(imported.map(|route| (1, route)))
+    {
+        apps.entry(&route.app).or_default()[side].push(route);
+    }
+
+    let (guarded, open) = apps
+        .into_values()
+        .find_map(|[deployed, imported]| opened(deployed, &imported, |_| true))?;
+    Some(format!(
+        "requests for {} need a token now, but the archive's {open} would take them without one: import a newer archive, or delete {} first",
+        guarded.path, guarded.app
+    ))
+}
+
+/// A deployed route with `jwt`, and the route among `next` that would serve some of its requests to everybody. `exists` says whether
+/// an actor stays.
 fn opened<'a>(
     deployed: Vec<&'a RouteRecord>,
-    manifest: &'a Manifest,
+    next: &[&'a RouteRecord],
+    exists: impl Fn(&ActorName) -> bool,
 ) -> Option<(&'a RouteRecord, &'a RouteRecord)> {
     let guarded = Vec::from_iter(
         deployed
@@ -84,30 +111,45 @@ fn opened<'a>(
     let is_open = |route: &RouteRecord| route.options.jwt.is_none() && route.options.redirect.is_none();
     guarded.first()?;
     let before = Table::new(deployed);
-    let after = Table::new(manifest.routes().collect());
+    let after = Table::new(next.to_vec());
 
     for guard in guarded {
         let has_its_target = |route: &RouteRecord| {
-            let is_removed = guard
-                .actor
-                .as_ref()
-                .is_some_and(|actor| !manifest.actors.contains_key(actor.name()));
+            let is_removed = guard.actor.as_ref().is_some_and(|actor| !exists(actor));
             route.actor == guard.actor
                 || route.path == guard.path && route.host == guard.host
                 || is_removed && route.actor.is_some()
         };
         let overlaps = |route: &RouteRecord| route.may_cover(&guard.path) || guard.may_cover(&route.path);
 
-        for open in manifest.routes().filter(|route| {
-            is_open(route) && !route.options.is_public && has_its_target(route) && overlaps(route)
-        }) {
-            let is_opened = samples(guard, open).any(|[at_guard, at_open]| {
+        // With `stripPrefix`, the actor sees the same path for requests that have different paths.
+        let is_detour = |route: &RouteRecord| {
+            let is_known = |old: &&RouteRecord| {
+                is_open(old)
+                    && (&old.path, &old.actor, old.strip_prefix)
+                        == (&route.path, &route.actor, route.strip_prefix)
+            };
+            (route.strip_prefix || guard.strip_prefix)
+                && route.actor.is_some()
+                && route.actor == guard.actor
+                && !before.records.iter().any(is_known)
+        };
+
+        for &open in next
+            .iter()
+            .filter(|route| is_open(route) && !route.options.is_public)
+        {
+            let opens = |[at_guard, at_open]: [Request<()>; 2]| {
                 let was_open = before
                     .find(&at_open)
                     .is_some_and(|route| is_open(route) && has_its_target(route));
-                before.find(&at_guard) == Some(guard) && after.find(&at_open) == Some(open) && !was_open
-            });
-            if is_opened {
+                let is_reached = has_its_target(open) || at_guard.headers() == at_open.headers();
+                is_reached
+                    && before.find(&at_guard) == Some(guard)
+                    && after.find(&at_open) == Some(open)
+                    && !was_open
+            };
+            if is_detour(open) || overlaps(open) && samples(guard, open).any(opens) {
                 return Some((guard, open));
             }
         }
@@ -210,10 +252,14 @@ mod tests {
             ("{ actor: web }, { actor: web, path: /admin, jwt: none }", false),
             ("{ actor: web, JWT }", false),
             ("{ actor: web, path: /shop }", false),
-            ("{ actor: other }", false),
+            ("{ actor: other }", true),
+            ("{ files: public }", true),
+            ("{ actor: other, path: /blog }", false),
+            ("{ actor: web, path: /v1, stripPrefix: true }", true),
+            ("{ actor: web, path: /v1, stripPrefix: true, jwt: none }", false),
         ] {
             assert_eq!(
-                opened(before.routes().collect(), &manifest(after)).is_some(),
+                check(&manifest(after), before.routes().collect(), false).is_err(),
                 is_opened,
                 "{after}"
             );
@@ -224,11 +270,12 @@ mod tests {
     fn path_that_is_public_already_needs_no_confirmation() {
         for routes in [
             "{ actor: web, JWT }, { actor: web, path: /health }",
+            "{ actor: web, path: /api, stripPrefix: true, JWT }, { actor: web, path: /health }",
             "{ actor: web, host: admin.test, JWT }, { actor: web, host: shop.test }",
             "{ actor: web, methods: [POST], JWT }, { actor: web }",
         ] {
             let same = manifest(routes);
-            assert!(opened(same.routes().collect(), &same).is_none(), "{routes}");
+            assert!(check(&same, same.routes().collect(), false).is_ok(), "{routes}");
         }
     }
 }

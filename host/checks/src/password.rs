@@ -1,13 +1,23 @@
-//! Finds the password in an option of a provider or in a variable, so that a deploy can seal it.
+//! Finds the password in an option of a provider or in a variable, so that a deploy can seal it, and says which secrets must stay.
+
+use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 use weft_compose::credentials::{self, HIDDEN};
+use weft_compose::revision::{RevisionRecord, manifest_of};
 use weft_compose::secret::{Template, encode_for_url, has_reference};
+use weft_compose::{ProviderRecord, SecretName};
+
+/// Begins the names of the secrets that have the passwords of an app's manifests. A number follows.
+pub const PASSWORD: &str = "manifest-password-";
 
 /// A variable whose name ends like this has a credential as its whole value.
-const SECRET_VARIABLES: [&str; 9] = [
+const SECRET_VARIABLES: [&str; 12] = [
     "PASSWORD",
     "PASSWD",
+    "_PASS",
+    "_PWD",
+    "SECRET_KEY_BASE",
     "SECRET",
     "TOKEN",
     "API_KEY",
@@ -29,15 +39,16 @@ pub struct Password {
 }
 
 impl Password {
-    /// Finds a credential in a variable. Its value can be any text, so only its name or a URL reveals one.
+    /// Finds a credential in a variable. Its value can be any text, so only its name or an address reveals one.
     pub fn of_variable(name: &str, text: &str) -> Option<Result<Self, &'static str>> {
         let name = name.to_ascii_uppercase();
         let is_credential = SECRET_VARIABLES.iter().any(|end| name.ends_with(end))
             && !text.is_empty()
             && !has_reference(text);
-        let is_url = text.contains("://") && !text.contains(char::is_whitespace);
+        let is_address = text.contains("://") && !text.contains(char::is_whitespace)
+            || text.to_ascii_lowercase().contains("password=");
 
-        match (is_credential, is_url) {
+        match (is_credential, is_address) {
             (true, _) => Self::find("password", text),
             (false, true) => Self::find("url", text),
             (false, false) => None,
@@ -81,6 +92,40 @@ impl Password {
     }
 }
 
+/// Why the secret `name` must not be deleted. Nothing could tell afterwards whether its next value leads to the same store, or
+/// is the password that a retained revision means.
+pub fn need_for<'a>(
+    name: &SecretName,
+    providers: impl Iterator<Item = &'a ProviderRecord>,
+    revisions: impl Iterator<Item = &'a RevisionRecord>,
+) -> Option<String> {
+    let (app, reference) = (name.app_name(), format!("${{secret:{}}}", name.name()));
+    let names_server = |url: &String| {
+        url.rsplit('@')
+            .next()
+            .is_some_and(|server| server.contains(&reference))
+    };
+
+    let mut stores = providers.filter(|record| record.name.app_name() == app && record.capability.is_store());
+    if let Some(store) = stores.find(|record| record.config.get("url").is_some_and(names_server)) {
+        return Some(format!(
+            "{name} has the address of {}: give the secret another value, or first deploy the app without it",
+            store.name
+        ));
+    }
+
+    let mut parts = BTreeMap::<_, Vec<_>>::new();
+    for part in revisions.filter(|part| part.app == app && name.name().starts_with(PASSWORD)) {
+        parts.entry(part.revision).or_default().push(part);
+    }
+    let (revision, _) = parts.iter().find(|(_, parts)| {
+        manifest_of(parts.iter().copied()).is_some_and(|text| text.contains(&reference))
+    })?;
+    Some(format!(
+        "a rollback to revision {revision} needs {name}: to destroy its value, replace it with `weft secret put`"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -118,6 +163,7 @@ mod tests {
             ("DB_PASSWORD", "sesame", Some("sesame")),
             ("api_token", "a b", Some("a b")),
             ("DATABASE_URL", "postgres://app:sesame@db/shop", Some("sesame")),
+            ("DSN", "host=db password=sesame", Some("host=db password=sesame")),
             ("DB_PASSWORD", "", None),
             ("DB_PASSWORD", "${secret:a}", None),
             ("PASSWORD_LENGTH", "8", None),

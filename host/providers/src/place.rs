@@ -33,6 +33,19 @@ pub fn is_same_place(one: &ProviderRecord, other: &ProviderRecord) -> bool {
     selectors(one).eq(selectors(other)) && !addresses(one).is_disjoint(&addresses(other))
 }
 
+/// Whether two providers on Postgres log in as different users, whose search paths may differ. Secrets must be expanded.
+#[must_use]
+pub fn has_other_user(one: &ProviderRecord, other: &ProviderRecord) -> bool {
+    let user = |record: &ProviderRecord| {
+        let url = record
+            .config
+            .get("url")
+            .filter(|_| record.backend == "postgres")?;
+        Some(weft_postgres::direct::Address::reach(url.trim()).ok()?.user)
+    };
+    user(one) != user(other)
+}
+
 /// Whether the settings of a provider select its store. Otherwise its name does.
 #[must_use]
 pub fn has_address(record: &ProviderRecord) -> bool {

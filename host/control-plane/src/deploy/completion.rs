@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use jiff::Timestamp;
 use weft_api::{Secrets, ops};
-use weft_checks::password::Password;
+use weft_checks::password::{PASSWORD, Password};
 use weft_compose::capability::{TIME_ZONE, ZONE_OF_DATABASE};
 
 use weft_compose::deploy::{Change, put_secret};
@@ -18,9 +18,6 @@ use super::places::Settings;
 use super::{Context, DeployError, Deployer};
 use crate::config::Purpose;
 use crate::desired::Desired;
-
-/// Begins the names of the secrets that have the passwords of an app's manifests. A number follows.
-const PASSWORD: &str = "manifest-password-";
 
 /// A manifest as it is stored.
 pub struct Completed {

@@ -5,15 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use weft_compose::deploy::{Change, CurrentApp, retain};
 use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
-use weft_compose::manifest::{Provider, parse_retained};
+use weft_compose::manifest::parse_retained;
 
 use weft_compose::revision::{REVISIONS_MAX, RevisionRecord, manifest_of};
 use weft_compose::{AppName, AppRecord, FaultKind, Manifest, ProviderName};
 use weft_lattice::control::{CommitError, Entry};
 
-use super::places::Settings;
 use super::{Context, DeployError, Deployer, read_all, transaction};
-use crate::desired::Desired;
 
 /// A revision that can be deployed again.
 pub struct Retained {
@@ -126,14 +124,15 @@ impl Deployer {
         retained.kept_stores = weft_compose::deploy::keep_links_to_stores(&mut retained.manifest, |actor| {
             desired.links_of(actor)
         });
-        retained.keep_providers(&self.context, &current, &desired).await;
+        retained.keep_providers(&current);
         Ok(retained)
     }
 }
 
 impl Retained {
-    /// Gives each provider the store that it has in the `current` revision, and adds the providers that kept links need.
-    async fn keep_providers(&mut self, context: &Context, current: &Manifest, desired: &Desired) {
+    /// Gives each store the settings that it has in the `current` revision, and adds the providers that kept links need. Even earlier
+    /// settings of the same store may name a former primary, an old password or another time zone.
+    fn keep_providers(&mut self, current: &Manifest) {
         for (short, now) in current
             .providers
             .iter()
@@ -142,12 +141,7 @@ impl Retained {
             let name = &now.name.value;
             let is_kept = match self.manifest.providers.get(short) {
                 Some(earlier) if earlier.capability == now.capability => {
-                    let [earlier, now] = [earlier, now].map(Provider::record);
-                    let [earlier, now] = [&earlier, &now].map(|record| Settings {
-                        record,
-                        secrets: desired,
-                    });
-                    !earlier.has_place_of(context, now).await
+                    (&earlier.backend.value, &earlier.config) != (&now.backend.value, &now.config)
                 }
                 Some(_) => false,
                 None => self.kept_stores.contains(name),

@@ -275,17 +275,33 @@ impl LeftData {
         )
     }
 
+    /// The message for a rollback, which has no flag for it.
+    pub(super) fn text_for_rollback(&self) -> String {
+        let remedy = "Deploy that revision's code with the present names of its actors and providers instead";
+        format!("{}. {remedy}", self.change)
+    }
+
     /// The message for a deploy.
     pub(super) fn text_for_deploy(&self) -> String {
         self.text(if self.can_be_copied {
             "To keep that store, deploy the manifest with the overlays that name it. To take the data along, add --copy"
         } else {
-            "Weft cannot copy it for this change, so keep the present settings in the manifest"
+            "Weft cannot copy it for this change, so keep the present settings in the manifest, or deploy it with its overlays"
         })
     }
 }
 
 impl Deployer {
+    /// Checks that the records of an archive open no guarded path of the running apps.
+    ///
+    /// # Errors
+    /// [`DeployError::Refused`]
+    pub fn check_imported_routes(&self, archived: &Desired) -> Result<(), DeployError> {
+        let desired = self.progress().desired;
+        let opened = weft_checks::guards::opened_by_import(desired.all_routes(), archived.all_routes());
+        opened.map_or(Ok(()), |text| Err(DeployError::refused(text)))
+    }
+
     /// Checks that the records of an archive leave no data of the running apps behind.
     ///
     /// # Errors
@@ -367,7 +383,7 @@ impl Deployer {
     ) -> Result<Option<LeftData>, DeployError> {
         let context = &self.context;
         for candidate in candidates {
-            if candidate.has_place_of(context, old).await {
+            if candidate.has_place_of(context, old).await && !candidate.has_other_schema(context, old).await {
                 return Ok(None);
             }
         }
@@ -412,7 +428,9 @@ impl Deployer {
         Ok(Some(LeftData {
             change: describe(access, next, old.record, same_provider.map(|new| new.record)),
             is_silent: has_data.is_none(),
-            can_be_copied: same_provider.is_some_and(|new| can_list(old.record) && can_list(new.record)),
+            can_be_copied: same_provider.is_some_and(|new| {
+                can_list(old.record) && can_list(new.record) && new.record.backend != "memory"
+            }),
         }))
     }
 }

@@ -1,7 +1,7 @@
 //! Compares the stores that the settings of providers lead to.
 
 use weft_compose::ProviderRecord;
-use weft_providers::place::{has_address, is_same_place};
+use weft_providers::place::{has_address, has_other_user, is_same_place};
 use weft_providers::same_store::is_same_store;
 
 use super::{Context, schema};
@@ -35,6 +35,13 @@ impl Settings<'_> {
             (Some(own), Some(other)) => is_same_place(own.record(), other.record()),
             _ => is_same_place(self.record, other.record),
         }
+    }
+
+    /// Whether the server shows that another user of the same database has other tables, as with a schema for each user.
+    pub(super) async fn has_other_schema(self, context: &Context, current: Settings<'_>) -> bool {
+        let both = self.expanded(context).await.zip(current.expanded(context).await);
+        both.is_some_and(|(own, other)| has_other_user(own.record(), other.record()))
+            && self.reaches(context, current).await == Some(false)
     }
 
     /// Asks the servers whether these settings lead to the store of `current`, as another name of its server would. A marker is

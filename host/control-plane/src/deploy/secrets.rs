@@ -50,6 +50,17 @@ impl Deployer {
     /// # Errors
     /// [`DeployError`]; nothing was changed.
     pub async fn delete_secret(&self, name: &SecretName, by: &str) -> Result<Deployed, DeployError> {
+        let desired = self.desired().await?;
+        let stores = desired.providers.values().map(|record| &**record);
+        let revisions = desired
+            .revisions
+            .values()
+            .chain(desired.canary_parts.values())
+            .map(|part| &**part);
+        if let Some(text) = weft_checks::password::need_for(name, stores, revisions) {
+            return Err(DeployError::refused(text));
+        }
+
         let plan = |current: Option<&Stored<SecretRecord>>| Ok(deploy::delete_secret(name, current)?);
         self.write_secret(name, by, plan).await
     }

@@ -233,6 +233,7 @@ impl Deployer {
         let left = self.find_left_data(&outcome, desired, &options.copied).await?;
         // A plan shows what --copy would do, so it must accept a change that needs that flag.
         match left.iter().find(|left| !(options.dry_run && left.can_be_copied)) {
+            Some(left) if options.is_rollback() => Err(DeployError::LeavesData(left.text_for_rollback())),
             Some(left) => Err(DeployError::LeavesData(left.text_for_deploy())),
             None => Ok(left
                 .iter()

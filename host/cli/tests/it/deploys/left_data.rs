@@ -208,6 +208,68 @@ async fn dead_server_is_left_only_on_request_but_its_password_may_change() {
         .await;
 }
 
+#[tokio::test]
+async fn settings_of_a_store_survive_a_rollback_and_another_user_must_see_its_tables() {
+    let server = Postgres::start();
+    let on = |url: &str, zone: &str| {
+        AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: shop, providers: {{ db: {{ backend: postgres, config: {{ url: '{url}', timeZone: {zone} }} }} }},
+               actors: {{ sql: {{ component: {}, links: {{ weft:sql: {{ provider: db }} }} }} }} }}",
+            component(SQL)
+        ))
+    };
+    let host = Weft::app(&on(&server.url(), "utc"), &[]);
+    for statement in [
+        "CREATE TABLE orders AS SELECT 7 AS id",
+        "CREATE ROLE next SUPERUSER LOGIN PASSWORD 'changed'",
+        "CREATE SCHEMA next",
+    ] {
+        host.cli(&["sql", "shop", statement]).await;
+    }
+
+    let url = server.url();
+    let (_, place) = url.split_once('@').unwrap();
+    let next = on(&format!("postgres://next:changed@{place}"), "database");
+    assert_has(&host.cli_fails(3, &["deploy", &next.arg()]).await, REFUSAL);
+    host.cli(&["sql", "shop", "DROP SCHEMA next"]).await;
+    host.cli(&["deploy", &next.arg(), "--immediate"]).await;
+    assert_has(
+        &host
+            .cli_fails(3, &["secret", "delete", "shop/manifest-password-1"])
+            .await,
+        "revision 1 needs",
+    );
+
+    host.cli(&["rollback", "shop"]).await;
+    let printed = host.cli(&["get", "app", "shop", "--manifest"]).await;
+    assert!(
+        printed.contains("//next:") && printed.contains("timeZone: database"),
+        "{printed}"
+    );
+    assert_has(&host.cli(&["sql", "shop", "SELECT id FROM orders"]).await, "7");
+}
+
+#[tokio::test]
+async fn address_of_a_store_is_not_deleted_and_no_advice_leads_into_memory() {
+    let redis = Redis::start();
+    let app = kv_app("redis, config: { url: '${secret:address}' }");
+    let host = Weft::app(&app, &[]);
+    let address = app.beside("address", redis.url()).display().to_string();
+    host.cli(&["secret", "put", "store/address", "--from-file", &address])
+        .await;
+    assert_eq!(host.send("PUT", "/default/key", "kept").await.status, 200);
+
+    assert_has(
+        &host.cli_fails(3, &["secret", "delete", "store/address"]).await,
+        "has the address of",
+    );
+    let refusal = host.cli_fails(3, &["deploy", &kv_app("memory").arg()]).await;
+    assert!(
+        refusal.contains(REFUSAL) && !refusal.contains("add --copy"),
+        "{refusal}"
+    );
+}
+
 mod slow {
     use super::*;
 
@@ -253,7 +315,18 @@ mod slow {
         ];
         assert_has(&leader.cli_fails(2, &import[..4]).await, "--paused");
         assert_has(&leader.cli_fails(3, &import[..5]).await, REFUSAL);
+        assert_has(
+            &leader.cli_fails(3, &[&import[..4], &["--paused"]].concat()).await,
+            REFUSAL,
+        );
         assert_eq!(leader.get("/default/key").await.text(), "kept");
         leader.cli(&import).await;
+
+        let jwt = "{ routes: { '*': { jwt: { issuer: me, audience: shop, jwks: 'http://127.0.0.1:1' } } } }";
+        let overlay = app.beside("guard.yaml", jwt).display().to_string();
+        leader
+            .cli(&["deploy", &app.arg(), "--overlay", &overlay, "--immediate"])
+            .await;
+        assert_has(&leader.cli_fails(3, &import).await, "need a token now");
     }
 }

@@ -160,6 +160,11 @@ pub(crate) async fn import(
     let files = homes::ask_hosts(mesh, &admin.services.mover.backups).await;
     let now = admin.services.deployer.progress().desired;
     let archived = Desired::of_entries(&entries, Index(import.index));
+    // A recovery replaces no records, and must not be held up by the copy of a surviving host.
+    if replaced > 0 {
+        let checked = admin.services.deployer.check_imported_routes(&archived);
+        checked.map_err(|error| Problem::of_change(&error, ""))?;
+    }
     if !import.no_copy {
         let checked = admin.services.deployer.check_import(archived.clone()).await;
         checked.map_err(|error| Problem::of_change(&error, ""))?;

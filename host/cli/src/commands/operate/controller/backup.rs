@@ -182,7 +182,12 @@ pub(in crate::commands::operate) fn import(
     let mut request = Import {
         store: archive.about.store.clone(),
         index: archive.about.index,
-        records: Vec::new(),
+        // A rollback later starts a paused app with its archived stores and routes, so the dry run judges those.
+        records: if is_paused && replace {
+            archive.records.clone()
+        } else {
+            Vec::new()
+        },
         replace,
         no_copy,
         dry_run: true,
