@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use weft_compose::credentials::HIDDEN;
 use weft_compose::fault::Collector;
 use weft_compose::manifest::Provider;
-use weft_compose::{Capability, FaultKind, LinkTarget, Manifest, ProviderName};
+use weft_compose::{Capability, FaultKind, LinkTarget, Manifest, ProviderName, RouteRecord};
 
 /// Finds the dangers that no flag of a host allows.
 pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
@@ -93,6 +93,31 @@ pub fn of_keys_without_tls(manifest: &Manifest, faults: &mut Collector) {
             faults.push(declared.actor, || FaultKind::Found(text.to_owned()));
         }
     }
+}
+
+/// Describes each redirect that would receive the request for its own target.
+pub fn endless_redirects(manifest: &Manifest, deployed: &[&RouteRecord]) -> Vec<String> {
+    manifest.routes().filter_map(|route| {
+        let redirect = route.options.redirect.as_ref()?;
+        let target = redirect.to.split(['?', '#']).next().filter(|path| path.starts_with('/'))?;
+        let keeps_method = redirect.status >= 307 || route.methods.is_empty() || route.methods.iter().any(|method| method == "GET");
+        let foreign = deployed.iter().copied().filter(|other| other.app != route.app);
+        let mut narrower = manifest.routes().chain(foreign).filter(|other| other.path.len() > route.path.len());
+        (keeps_method && covers(route, target) && !narrower.any(|other| covers(other, target))).then(|| format!(
+            "the {route} redirects to {target}, which the same route handles, so clients would be redirected endlessly: add a route \
+                     for {target}, or change the target"
+        ))
+    }).collect()
+}
+
+fn covers(route: &RouteRecord, path: &str) -> bool {
+    let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+    let mut own = route.path.split('/').filter(|segment| !segment.is_empty());
+    own.all(|own| {
+        segments
+            .next()
+            .is_some_and(|segment| own == segment || own.starts_with(':'))
+    }) && !(route.exact && segments.next().is_some())
 }
 
 fn is_loopback(host: &str) -> bool {

@@ -5,5 +5,6 @@
 pub mod components;
 pub mod dangers;
 pub mod guards;
+pub mod initializations;
 pub mod password;
 pub mod variables;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use weft_compose::fault::Collector;
 use weft_compose::manifest::{Actor as ActorManifest, ComponentRef};
 use weft_compose::mount::key_of_files;
-use weft_compose::secret::has_reference;
 use weft_compose::{ActorRecord, FaultKind, Manifest};
 use weft_engine::component::{ComponentBytes, ComponentError};
 use weft_engine::digest::Digest;
@@ -98,53 +97,6 @@ pub(super) async fn preinitialize(
         }
     }
     faults.finish(Some(())).map_err(DeployError::Faults)
-}
-
-/// Rejects an export `wizer-initialize` that would see a variable as unset, because the variable refers to a secret.
-pub(super) fn check_initializations(
-    manifest: &Manifest,
-    components: &BTreeMap<String, Arc<LazyComponent>>,
-) -> Result<(), DeployError> {
-    let mut faults = Collector::new(manifest.file.clone());
-    for (name, actor) in with_initializer(manifest, components).filter(|(_, actor)| actor.preinitialize) {
-        for (variable, _) in actor.env.iter().filter(|(_, text)| has_reference(text)) {
-            faults.push(actor.name.span, || {
-                FaultKind::Found(format!(
-                    "the initialization of `{name}` gets no secrets, so the actor would see {variable} as unset: pass that value with `secrets` instead"
-                ))
-            });
-        }
-    }
-    faults.finish(Some(())).map_err(DeployError::Faults)
-}
-
-/// Warnings about initializations that do not run.
-pub(super) fn initialization_warnings(
-    manifest: &Manifest,
-    components: &BTreeMap<String, Arc<LazyComponent>>,
-) -> Vec<String> {
-    let skipped = with_initializer(manifest, components).filter(|(_, actor)| !actor.preinitialize);
-    Vec::from_iter(skipped.map(|(name, _)| {
-        format!(
-            "{name} exports `wizer-initialize`, but hosts call it only if the actor sets `preinitialize: true`: add \
-             that setting, unless the build has already run the function"
-        )
-    }))
-}
-
-fn with_initializer<'a>(
-    manifest: &'a Manifest,
-    components: &'a BTreeMap<String, Arc<LazyComponent>>,
-) -> impl Iterator<Item = (&'a String, &'a ActorManifest)> {
-    let has_initializer = |name: &String| {
-        components
-            .get(name)
-            .is_some_and(|component| component.description.has_initializer)
-    };
-    manifest
-        .actors
-        .iter()
-        .filter(move |(name, _)| has_initializer(name))
 }
 
 /// The actors of the current revisions, of the revisions that are being rolled out, and of the previous revisions.

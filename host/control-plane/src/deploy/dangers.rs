@@ -3,7 +3,7 @@
 //! Records with such settings keep serving, and a rollback may return to them. Only a new manifest is checked.
 
 use futures::future::join_all;
-use weft_checks::dangers::{may_share_keys, of_keys_without_tls, of_manifest};
+use weft_checks::dangers::{endless_redirects, may_share_keys, of_keys_without_tls, of_manifest};
 use weft_compose::capability::TIME_ZONE;
 
 use weft_compose::fault::Collector;
@@ -12,7 +12,7 @@ use weft_compose::{FaultKind, Manifest};
 use weft_providers::place::has_address;
 
 use super::places::Settings;
-use super::{Context, DeployError, routes};
+use super::{Context, DeployError};
 use crate::desired::Desired;
 
 /// Finds all dangers.
@@ -37,7 +37,9 @@ pub(super) async fn check(
     }
     faults.finish(Some(())).map_err(DeployError::Faults)?;
 
-    let endless = routes::endless_redirects(manifest, desired).into_iter().next();
+    let endless = endless_redirects(manifest, &Vec::from_iter(desired.all_routes()))
+        .into_iter()
+        .next();
     endless.map_or(Ok(()), |text| Err(DeployError::refused(text)))
 }
 

@@ -46,28 +46,3 @@ pub(super) async fn check_new_keys(
     }
     Ok(())
 }
-
-/// Describes each redirect that would receive the request for its own target.
-pub(super) fn endless_redirects(manifest: &Manifest, desired: &Desired) -> Vec<String> {
-    manifest.routes().filter_map(|route| {
-        let redirect = route.options.redirect.as_ref()?;
-        let target = redirect.to.split(['?', '#']).next().filter(|path| path.starts_with('/'))?;
-        let keeps_method = redirect.status >= 307 || route.methods.is_empty() || route.methods.iter().any(|method| method == "GET");
-        let foreign = desired.all_routes().filter(|other| other.app != route.app);
-        let mut narrower = manifest.routes().chain(foreign).filter(|other| other.path.len() > route.path.len());
-        (keeps_method && covers(route, target) && !narrower.any(|other| covers(other, target))).then(|| format!(
-            "the {route} redirects to {target}, which the same route handles, so clients would be redirected endlessly: add a route \
-                     for {target}, or change the target"
-        ))
-    }).collect()
-}
-
-fn covers(route: &RouteRecord, path: &str) -> bool {
-    let mut segments = path.split('/').filter(|segment| !segment.is_empty());
-    let mut own = route.path.split('/').filter(|segment| !segment.is_empty());
-    own.all(|own| {
-        segments
-            .next()
-            .is_some_and(|segment| own == segment || own.starts_with(':'))
-    }) && !(route.exact && segments.next().is_some())
-}

@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 use weft_capabilities::sql::replication::LAG_MAX;
-use weft_checks::{guards, variables};
+use weft_checks::{guards, initializations, variables};
 use weft_compose::deploy::revision::NewRevision;
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{Change, Claims, CurrentApp, Stored, difference};
@@ -30,9 +30,9 @@ use super::review::{Proposal, Review, Revision};
 use super::schema::Migrated;
 use super::start_ups::StartUps;
 use super::{
-    Context, DeployError, DeployOptions, Deployed, Deployer, LOCK_WAIT, Planned, abandoned, artifacts,
-    buckets, dangers, homes, placements, review, rollouts, routes, size, standbys, start_ups, static_files,
-    stores, surroundings,
+    Context, DeployError, DeployOptions, Deployed, Deployer, LOCK_WAIT, Planned, abandoned, buckets, dangers,
+    homes, placements, review, rollouts, routes, size, standbys, start_ups, static_files, stores,
+    surroundings,
 };
 use crate::config::Purpose;
 use crate::desired::Desired;
@@ -128,7 +128,7 @@ impl Deployer {
         if !options.is_rollback() {
             dangers::check(&self.context, declared, &desired).await?;
             static_files::check_rule_files(&self.context, declared, components).await?;
-            artifacts::check_initializations(declared, components)?;
+            initializations::check(declared, components).map_err(DeployError::Faults)?;
         }
         if !options.is_rollback() && self.context.purpose == Purpose::Service {
             static_files::check_immutable_files(&self.context, manifest, components, &desired).await?;
@@ -439,10 +439,7 @@ async fn final_warnings(context: &Context, draft: &Draft<'_>) -> Vec<String> {
     let mut warnings =
         Vec::from_iter(stores::ineffective_parameters(context, manifest, &draft.desired).await);
 
-    warnings.extend(artifacts::initialization_warnings(
-        manifest,
-        &draft.request.components,
-    ));
+    warnings.extend(initializations::warnings(manifest, &draft.request.components));
     warnings.extend(draft.start_ups.warnings.iter().cloned());
     warnings.extend(surroundings::warnings(
         context.mesh(),
