@@ -241,7 +241,7 @@ def load(pickled: bytes) -> str:
     if needs.place_of_random_value:
         raise Err(
             f"{output}{needs.place_of_random_value}: top-level code takes a random value, which would be stored in the "
-            "component and be the same in every call: read keys from secrets, and move other random values into a handler"
+            "component and be the same in every call: read keys from secrets, and take other values in a handler"
         )
 
     image.is_building = _host.is_starting = False

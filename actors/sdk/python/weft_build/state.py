@@ -1,4 +1,4 @@
-"""Fails the build if a request would change the project's top-level state, because the next request would not see that change.
+"""Fails the build if a request would change top-level state, because the next request would not see that change.
 
 tests/state.js has the cases. js/tools/state.js applies the same rules.
 """

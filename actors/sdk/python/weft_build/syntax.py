@@ -1,7 +1,7 @@
 """Reads the project's own modules: which definition a name means, and which function or object an expression gives.
 
-A value is represented by the node that creates it. A class also stands for its instances. What a package creates is unknown, and is
-`None` here.
+A value is represented by the node that creates it. A class also stands for its instances.
+What a package creates is unknown, and is `None` here.
 """
 
 import ast
