@@ -5,6 +5,7 @@ import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 
 const LOCAL = "SET LOCAL lock_timeout = 5";
+const UTC = "SET LOCAL TIME ZONE 'UTC'";
 const ZONE = "SET LOCAL TIME ZONE 'Asia/Tokyo'";
 
 /** Expects that a statement runs, or is refused, alone and in a transaction. */
@@ -71,6 +72,11 @@ const CASES = [
     ["SET TIME ZONE 'Asia/Tokyo'", "SELECT 1"],
     ["begin", ZONE, "commit", "begin", ZONE, "SELECT 1", "commit"],
   ],
+  // The link's database has another zone after this query.
+  [
+    ["SELECT 'in Japan'", "SET TIME ZONE 'UTC'", "SELECT 1"],
+    ["SELECT 'in Japan'", "begin", UTC, "commit", "begin", UTC, "SELECT 1", "commit"],
+  ],
   [
     ["BEGIN", "SET lock_timeout TO 5", "ROLLBACK", "SELECT 1"],
     ["begin", LOCAL, "rollback", "SELECT 1"],
@@ -97,7 +103,8 @@ const JAVASCRIPT = `
       return { columns: [], rows: [] };
     };
     const call = (name) => () => (calls.push(name), link);
-    const table = () => ({ rows: calls.at(-1).includes("hiding") ? [["hiding"]] : [] });
+    const zone = calls => calls.includes("SELECT 'in Japan'") ? "Asia/Tokyo" : "Etc/UTC";
+    const table = (sql) => ({ rows: sql === "SHOW TimeZone" ? [[zone(calls)]] : calls.at(-1).includes("hiding") ? [["hiding"]] : [] });
     const link = { execute, table, tableAsync: execute, begin: call("begin"), commit: call("commit"), rollback: call("rollback") };
 
     const session = new Session(() => ({ database: link, login: {} }), {});
@@ -122,6 +129,7 @@ class Link:
             raise RuntimeError
         return {"columns": [], "rows": []}
     def table(self, sql): return mock.Mock(rows=[["hiding"]] * ("hiding" in calls[-1]))
+    def query(self, sql): return [{"TimeZone": "Asia/Tokyo" if "SELECT 'in Japan'" in calls else "Etc/UTC"}]
     def _run(self, action): return action(self)
     def transaction(self): return calls.append("begin") or self
     def commit(self): calls.append("commit")
