@@ -122,7 +122,7 @@ export class Reader {
     const late = new Promise((_, reject) => setTimeout(reject, OPTIONAL_MS, new Error("no answer yet")));
     return Promise.race([this.get(path, query, ageMaxS), late]).catch((error) => {
       // A token that is limited to one namespace may not read hosts, so a 403 is expected.
-      if (error.status !== 403 ) this.gaps.add(`${path.slice("/v1/".length)}: ${error.message}`);
+      if (error.status !== 403) this.gaps.add(`${path.slice("/v1/".length)}: ${error.message}`);
       return undefined;
     });
   }

@@ -1,6 +1,5 @@
 //! The tests of the conversion of rows.
 
-use chrono::{DateTime, NaiveDateTime, Utc};
 use serde::Deserialize;
 use serde_json::json;
 
