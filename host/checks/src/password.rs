@@ -1,12 +1,10 @@
 //! Finds the password in an option of a provider or in a variable, so that a deploy can seal it, and says which secrets must stay.
 
-use std::collections::BTreeMap;
-
 use percent_encoding::percent_decode_str;
 use weft_compose::credentials::{self, HIDDEN};
 use weft_compose::revision::{RevisionRecord, manifest_of};
 use weft_compose::secret::{Template, encode_for_url, has_reference};
-use weft_compose::{ProviderRecord, SecretName};
+use weft_compose::{Manifest, ProviderRecord, SecretName};
 
 /// Begins the names of the secrets that have the passwords of an app's manifests. A number follows.
 pub const PASSWORD: &str = "manifest-password-";
@@ -97,7 +95,8 @@ impl Password {
 pub fn need_for<'a>(
     name: &SecretName,
     providers: impl Iterator<Item = &'a ProviderRecord>,
-    revisions: impl Iterator<Item = &'a RevisionRecord>,
+    deployed: Option<&Manifest>,
+    retained: &[RevisionRecord],
 ) -> Option<String> {
     let (app, reference) = (name.app_name(), format!("${{secret:{}}}", name.name()));
     let names_server = |url: &String| {
@@ -114,16 +113,12 @@ pub fn need_for<'a>(
         ));
     }
 
-    let mut parts = BTreeMap::<_, Vec<_>>::new();
-    for part in revisions.filter(|part| part.app == app && name.name().starts_with(PASSWORD)) {
-        parts.entry(part.revision).or_default().push(part);
-    }
-    let (revision, _) = parts.iter().find(|(_, parts)| {
-        manifest_of(parts.iter().copied()).is_some_and(|text| text.contains(&reference))
-    })?;
-    Some(format!(
-        "a rollback to revision {revision} needs {name}: to destroy its value, replace it with `weft secret put`"
-    ))
+    let revisions = retained
+        .chunk_by(|one, next| one.revision == next.revision)
+        .filter_map(manifest_of);
+    let mut texts = revisions.chain(deployed.map(Manifest::to_yaml));
+    let is_needed = name.name().starts_with(PASSWORD) && texts.any(|text| text.contains(&reference));
+    is_needed.then(|| format!("a deployed or retained revision needs {name}: to destroy its value, replace it with `weft secret put`"))
 }
 
 #[cfg(test)]

@@ -52,12 +52,14 @@ impl Deployer {
     pub async fn delete_secret(&self, name: &SecretName, by: &str) -> Result<Deployed, DeployError> {
         let desired = self.desired().await?;
         let stores = desired.providers.values().map(|record| &**record);
-        let revisions = desired
-            .revisions
-            .values()
-            .chain(desired.canary_parts.values())
-            .map(|part| &**part);
-        if let Some(text) = weft_checks::password::need_for(name, stores, revisions) {
+        let app = name.app_name();
+        let deployed = self.manifest(&app, None).await.ok();
+        let (entries, _) = self.context.records(&[&key::revisions_of(&app)]).await?;
+        let retained: Result<Vec<_>, _> = entries
+            .iter()
+            .map(|entry| decode(&entry.key, &entry.value))
+            .collect();
+        if let Some(text) = weft_checks::password::need_for(name, stores, deployed.as_ref(), &retained?) {
             return Err(DeployError::refused(text));
         }
 

@@ -237,7 +237,7 @@ async fn settings_of_a_store_survive_a_rollback_and_another_user_must_see_its_ta
         &host
             .cli_fails(3, &["secret", "delete", "shop/manifest-password-1"])
             .await,
-        "revision 1 needs",
+        "retained revision needs",
     );
 
     host.cli(&["rollback", "shop"]).await;
@@ -253,10 +253,11 @@ async fn settings_of_a_store_survive_a_rollback_and_another_user_must_see_its_ta
 async fn address_of_a_store_is_not_deleted_and_no_advice_leads_into_memory() {
     let redis = Redis::start();
     let app = kv_app("redis, config: { url: '${secret:address}' }");
-    let host = Weft::app(&app, &[]);
+    let host = Weft::app(&kv_app("memory"), &[]);
     let address = app.beside("address", redis.url()).display().to_string();
     host.cli(&["secret", "put", "store/address", "--from-file", &address])
         .await;
+    host.cli(&["deploy", &app.arg()]).await;
     assert_eq!(host.send("PUT", "/default/key", "kept").await.status, 200);
 
     assert_has(
