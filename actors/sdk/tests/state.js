@@ -146,6 +146,8 @@ const RULES = {
     let [isReady, isClosing] = [false, false];
     const register = (name) => { models[name] = load(name); };
     names.forEach((name) => register(name));
+    const storeFor = () => ({ init(options) { this.ttl = options.windowMs; } });
+    app.use(rateLimit({ store: storeFor() }));
     process.on("SIGTERM", () => { isClosing = true; });
     (async () => { await db.connect(); app.listen(80, () => { isReady = true; }); })();
     == db.cjs

@@ -171,8 +171,9 @@ pub fn build_all(
         })?;
 
         let is_certain = is_unchanged(&before, &after, started);
-        fs::write(&stamp_file, if is_certain { &stamp } else { "" })
-            .map_err(Failure::io("write", &stamp_file))?;
+        // No later build accepts a stamp with this word, but a deploy still learns the sources from it.
+        let doubt = if is_certain { "" } else { "uncertain " };
+        fs::write(&stamp_file, format!("{doubt}{stamp}")).map_err(Failure::io("write", &stamp_file))?;
         is_current &= is_certain;
     }
 

@@ -97,7 +97,6 @@ pub fn build(project: &Project, name: &str, language: Source, flags: &[OsString]
     let invalid = |reason| Failure::text(Exit::Input, reason);
     let world =
         ProviderWorld::read(&project.path("."), provider).map_err(|error| invalid(error.to_string()))?;
-    bindings::check_names(&world).map_err(invalid)?;
 
     let (folder, generated) = match language {
         Source::Rust => ("src/bindings", bindings::rust::generate(&world)),

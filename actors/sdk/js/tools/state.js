@@ -18,6 +18,8 @@ const CALLS_BACK =
 /** The listeners for these events describe a process or a connection, and not a request. */
 const OF_LIFE_CYCLE =
   /^(SIG[A-Z]+|close|(dis|re)?connect(ed|ing)?|end|error|exit|listening|open|ready|un[a-z]+[A-Z]\w+)$/;
+/** Packages call the methods with these names while they are set up. */
+const SET_UP = ["init", "onApplicationBootstrap", "onModuleInit"];
 const ROUTES = "all delete get patch post put".split(" ");
 
 /**
@@ -79,7 +81,10 @@ class TopLevel {
     if (!this.#known.has(runner)) {
       // A recursive call decides nothing.
       this.#known.set(runner, true);
-      this.#known.set(runner, this.#calls.get(runner)?.every((call) => this.contains(call)) ?? false);
+      this.#known.set(
+        runner,
+        this.#calls.get(runner)?.every((call) => this.contains(call)) ?? SET_UP.includes(keyOf(runner.parent) ?? ""),
+      );
     }
     return Boolean(this.#known.get(runner));
   }

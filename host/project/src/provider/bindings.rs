@@ -6,7 +6,7 @@
 pub(super) mod python;
 pub(super) mod rust;
 
-use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
+use heck::ToSnakeCase as _;
 use wit_parser::{InterfaceId, Resolve, Type, TypeDefKind, TypeId, TypeOwner};
 
 use crate::app::provider_world::ProviderWorld;
@@ -89,30 +89,6 @@ impl<'w> Module<'w> {
             self.full_name()
         )
     }
-}
-
-/// Rejects names of types or cases that differ in WIT, but would be equal in the bindings.
-pub(super) fn check_names(world: &ProviderWorld) -> Result<(), String> {
-    for module in Module::all(world) {
-        let types = &module.interface().types;
-        let cases = types.values().map(|id| match &module.resolve.types[*id].kind {
-            TypeDefKind::Variant(all) => all.cases.iter().map(|case| &case.name).collect(),
-            TypeDefKind::Enum(all) => all.cases.iter().map(|case| &case.name).collect(),
-            _ => Vec::new(),
-        });
-        for names in cases.chain([types.keys().collect()]) {
-            let mut seen = std::collections::HashMap::new();
-            for name in names {
-                if let Some(other) = seen.insert(name.to_upper_camel_case(), name) {
-                    return Err(format!(
-                        "`{other}` and `{name}` in {} would have the same name in the bindings: rename one of them",
-                        module.full_name()
-                    ));
-                }
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Appends `_` to a name that is among the space-separated `reserved` words.

@@ -106,6 +106,12 @@ fn deploy_refuses_only_a_component_that_was_built_from_other_sources() {
         (format!("{copy}; cp -r ../src .; echo >>src/step"), true),
         ("echo >>src/step".to_owned(), true),
         (copy.to_owned(), false),
+        // A package manager writes its lock file during the first build.
+        (
+            "echo touch src/lock >src/step; weft build; grep -q uncertain web.wasm.stamp".to_owned(),
+            false,
+        ),
+        ("echo >>src/step".to_owned(), true),
         ("cp $GUESTS/config.wasm web.wasm".to_owned(), false),
         ("weft build; echo >>src/step; rm web.wasm.stamp".to_owned(), false),
     ] {

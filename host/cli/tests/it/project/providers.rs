@@ -133,7 +133,10 @@ mod languages {
             "remove `-e`",
         );
         project.run("sed -i 's/^interface run {/& variant v { a-b1, a-b-1 }/' wit/run.wit");
-        assert_has(&project.fails("weft build"), "`a-b1` and `a-b-1`");
+        assert_has(
+            &project.fails("weft build"),
+            "`a-b-1` conflicts with previous case `a-b1`",
+        );
     }
 
     #[test]
