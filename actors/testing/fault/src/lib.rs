@@ -20,7 +20,7 @@ wasip2::http::proxy::export!(Fault);
 struct Fault;
 
 const PATHS: &str = "\
-/ok /trap /spin /stack /memory /handles /pollables /sleep?ms= /no-response /trap-after-head /endless-body
+/ok /trap /spin /stack /memory /handles /pollables /sleep?ms=&kib= /no-response /trap-after-head /endless-body
 /stall-body /headers?n= /log?n=&len= /outgoing?url= /upload?url=&kib=&ms=&early=&drop= /env /random /post-response
 /subtask-many?n= /then-work?status=&body=&ms= /length?announce=&write=&split=&ms=&status=
 /body-first?kib=&finish=&ms= /first-writes /then-end?code= /unfinished?end=&length= /error?text=
@@ -40,6 +40,7 @@ impl Guest for Fault {
             "/handles" => stop::keep_fields(),
             "/pollables" => stop::keep_pollables(),
             "/sleep" => {
+                let _dirty = std::hint::black_box(vec![1_u8; (target.number("kib", 0) as usize) << 10]);
                 sleep(target.millis("ms", 100));
                 respond(response_out, 200, "ok\n");
             }

@@ -352,13 +352,17 @@ mod slow {
                 "kv failed its probe `GET /default/marker`: status 404",
             ),
         ] {
-            assert_has(&host.cli_fails(1, &["deploy", &app.arg()]).await, reason);
+            assert_has(
+                &host.cli_fails(1, &["deploy", &app.arg(), "--no-copy"]).await,
+                reason,
+            );
             assert_eq!(host.get("/default/marker").await.text(), "current");
         }
 
-        host.cli(&["deploy", &values_at(&next.url(), "").arg()]).await;
+        host.cli(&["deploy", &values_at(&next.url(), "").arg(), "--no-copy"])
+            .await;
         put("next").await;
-        host.cli(&["deploy", &values_at(&current.url(), PROBE).arg()])
+        host.cli(&["deploy", &values_at(&current.url(), PROBE).arg(), "--no-copy"])
             .await;
         assert_eq!(host.get("/default/marker").await.text(), "current");
     }

@@ -175,7 +175,7 @@ mod slow {
             ("validate named/app.yaml", "more than 64 MiB"),
             ("validate long/app.yaml", "more than 4 MiB"),
             ("validate included/app.yaml", "1499 includes"),
-            ("validate chained/app.yaml", "more than 1000 deep"),
+            ("validate chained/app.yaml", "is nested too deep"),
         ] {
             let mut capped = Command::new("python3");
             capped

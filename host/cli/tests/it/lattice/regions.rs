@@ -46,18 +46,15 @@ async fn two_regions([of_eu, of_us]: [&[(&str, &str)]; 2]) -> (Lattice, Proxy) {
     let line = distant(nats.port());
     let far = format!("nats://127.0.0.1:{}", line.port());
     let first = fresh();
-    let key = first.path().join("shared.key");
-    weft_secrets::Keyring::add(&key).unwrap();
-    let key = format!("--root-key={}", key.display());
     let hosts = vec![
         Weft::host_with(
             &nats.url(),
             "eu-1",
-            &["--controller", "--label", "region=eu", &key],
+            &["--controller", "--label", "region=eu"],
             of_eu,
             first,
         ),
-        Weft::host_with(&far, "us-1", &["--label", "region=us", &key], of_us, fresh()),
+        Weft::host_with(&far, "us-1", &["--label", "region=us"], of_us, fresh()),
     ];
     let lattice = Lattice { nats, hosts };
     lattice.wait_for_members(2).await;

@@ -125,7 +125,7 @@ async fn switch(lattice: &Lattice, command: &[&str]) {
 async fn switch_every_pair(lattice: &Lattice, shared: [&str; 3]) {
     for backends in [shared, IN_MEMORY, shared, IN_FILES] {
         println!("to {backends:?}");
-        switch(lattice, &["deploy", &app(backends).arg()]).await;
+        switch(lattice, &["deploy", &app(backends).arg(), "--no-copy"]).await;
     }
 }
 
@@ -161,11 +161,15 @@ mod slow {
         ];
         let lattice = lattice_of(2, &app(IN_FILES)).await;
 
-        switch(&lattice, &["deploy", &app(shared).arg()]).await;
+        switch(&lattice, &["deploy", &app(shared).arg(), "--no-copy"]).await;
         switch(&lattice, &["rollback", "app"]).await;
 
         let spare = "spare: { capability: key-value, backend: redb, host: h2 }";
-        switch(&lattice, &["deploy", &app_with(IN_FILES, "", spare).arg()]).await;
+        switch(
+            &lattice,
+            &["deploy", &app_with(IN_FILES, "", spare).arg(), "--no-copy"],
+        )
+        .await;
 
         // Each link changes separately, so only the requests from before both changes count in one store.
         let long = join_all(lattice.hosts.iter().map(begin)).await;
@@ -177,8 +181,12 @@ mod slow {
             assert_finishes(request, &["link", "put"]).await;
         }
 
-        switch(&lattice, &["deploy", &app_with(shared, "-renamed", "").arg()]).await;
-        switch(&lattice, &["deploy", &app(IN_FILES).arg()]).await;
+        switch(
+            &lattice,
+            &["deploy", &app_with(shared, "-renamed", "").arg(), "--no-copy"],
+        )
+        .await;
+        switch(&lattice, &["deploy", &app(IN_FILES).arg(), "--no-copy"]).await;
     }
 
     #[tokio::test]
@@ -284,9 +292,12 @@ mod slow {
         let lattice = lattice_of(2, &app(IN_FILES)).await;
 
         let request = begin(&lattice.hosts[1]).await;
-        lattice
-            .deploy(&app([&at("redis", &redis.url()), IN_FILES[1], IN_FILES[2]]))
-            .await;
+        lattice.cli(&[
+            "deploy",
+            &app([&at("redis", &redis.url()), IN_FILES[1], IN_FILES[2]]).arg(),
+            "--no-copy",
+        ]);
+        lattice.settle().await;
         let refused = lattice.hosts[0]
             .cli_fails(3, &["deploy", &app(IN_FILES).arg(), "--copy"])
             .await;
@@ -309,9 +320,12 @@ mod slow {
         lattice.deploy(&other(IN_FILES[0])).await;
 
         let request = begin(&lattice.hosts[1]).await;
-        lattice
-            .deploy(&app([&at("redis", &redis.url()), IN_FILES[1], IN_FILES[2]]))
-            .await;
+        lattice.cli(&[
+            "deploy",
+            &app([&at("redis", &redis.url()), IN_FILES[1], IN_FILES[2]]).arg(),
+            "--no-copy",
+        ]);
+        lattice.settle().await;
         lattice.deploy(&other(&at("redis", &redis.url()))).await;
         let back = other(IN_FILES[0]);
         lattice.hosts[0]

@@ -233,7 +233,10 @@ mod slow {
         };
         assert!(put(world.standby.url()).await.status.success());
         app.beside("1.sql", "CREATE VIEW version AS SELECT 1 AS n");
-        world.lattice.deploy(&app).await;
+        world
+            .lattice
+            .cli(&["deploy", &app.arg(), "--skipped-migrations", "run"]);
+        world.lattice.settle().await;
         assert_has(
             &String::from_utf8_lossy(&put(world.primary.create_database("other")).await.stderr),
             "has another database",
