@@ -66,13 +66,18 @@ routes: [{{ actor: caller }}]
     }
 
     async fn serve(&self, hosts: usize) -> Lattice {
+        self.serve_with(hosts, &[]).await
+    }
+
+    async fn serve_with(&self, hosts: usize, flags: &[&str]) -> Lattice {
         let lattice = Lattice::of_with(
             hosts,
             "",
             &["--allow-commands", self.programs().to_str().unwrap()],
         )
         .await;
-        lattice.deploy(&self.0).await;
+        lattice.cli(&[&["deploy", &self.0.arg()], flags].concat());
+        lattice.settle().await;
         for host in &lattice.hosts {
             wait_for_version(host, "one").await;
         }
@@ -398,7 +403,8 @@ mod slow {
     async fn provider_with_a_newer_interface_serves_an_older_actor() {
         let app = EchoApp::new(Language::Python);
         app.run("sed -i 's/flag: bool,/note: option<string>, &/; s/red, green/green, red/' wit/call.wit; weft compile echo --provider python");
-        let lattice = app.serve(1).await;
+        // The actor sends the record back without its new field.
+        let lattice = app.serve_with(1, &["--break-callers"]).await;
         let host = &lattice.hosts[0];
         assert_has(&host.api("/v1/providers").to_string(), "note: option<string>");
         assert_eq!(host.get("/mix").await.text(), "same\n");

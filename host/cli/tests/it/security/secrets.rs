@@ -415,7 +415,7 @@ providers:
         }
         let metrics = crate::support::get(weft.monitor, "/metrics").await;
         assert!(
-            metrics.text().contains("weft_secret_count 2"),
+            metrics.text().contains("weft_secret_count 3"),
             "{}",
             metrics.text()
         );
@@ -434,16 +434,19 @@ providers:
         for value in [right, wrong] {
             assert!(!said.contains(value), "{value} is told");
         }
-        // A password in clear text in the manifest is stored in the control store, but never shown.
+        // A password in clear text in the manifest is sealed, and never shown.
         assert!(!said.contains(typed), "{typed} is told");
-        assert!(said.contains("redis://weft:***@127.0.0.1:1"), "{said}");
+        assert!(
+            said.contains("redis://weft:${secret:manifest-password-1}@127.0.0.1:1"),
+            "{said}"
+        );
         assert!(said.contains("${secret:redis-password}"), "{said}");
         let disk = contents(data.path());
         assert!(
             has(&disk, "db-password") || has(&disk, "redis-password"),
             "the files were not read"
         );
-        for value in [right, wrong] {
+        for value in [right, wrong, typed] {
             assert!(!has(&disk, value), "{value} is on disk in clear");
         }
     }

@@ -314,7 +314,7 @@ mod slow {
     }
 
     #[tokio::test]
-    async fn deploy_warns_about_a_file_that_went_missing_while_its_app_was_deleted() {
+    async fn deploy_refuses_a_file_that_went_missing_while_its_app_was_deleted() {
         let lattice = Lattice::of(2).await;
         deploy(&lattice, "h2").await;
         let host = &lattice.hosts[0];
@@ -324,9 +324,11 @@ mod slow {
         host.cli(&["delete", "app", "kept"]).await;
         lattice.settle().await;
         std::fs::remove_file(folder_of_stores(&lattice.hosts[1].data).join(FILES[0])).unwrap();
-        let warnings = String::from_utf8(host.try_cli(&["deploy", &app.arg()]).await.stderr).unwrap();
-        assert_has(&warnings, "default/kept/values starts empty");
-        assert_eq!(warnings.matches("starts empty").count(), 1, "{warnings}");
+        assert_has(
+            &host.cli_fails(3, &["deploy", &app.arg()]).await,
+            "default/kept/values would start empty",
+        );
+        host.cli(&["deploy", &app.arg(), "--no-copy"]).await;
     }
 
     #[tokio::test]

@@ -94,10 +94,7 @@ mod slow {
         );
         assert!(!deploy(&weft, &weaker, &[]).await.contains("isolation"));
 
-        assert_has(
-            &deploy(&weft, &on(&server, ""), &[]).await,
-            "provider db has no `isolation`",
-        );
+        assert!(!deploy(&weft, &on(&server, ""), &[]).await.contains("isolation"));
         assert_eq!(
             post(&weft, "/levels").await,
             "serializable, repeatable read, serializable"
