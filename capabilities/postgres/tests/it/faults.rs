@@ -520,7 +520,11 @@ mod slow {
         let server = Postgres::start();
         let admin = open(&server.url());
         run(&admin, "CREATE TABLE t (i INTEGER)").await;
-        run(&admin, "CREATE ROLE guest LOGIN PASSWORD 'secret'").await;
+        run(
+            &admin,
+            &format!("CREATE ROLE guest LOGIN PASSWORD '{}'", Postgres::PASSWORD),
+        )
+        .await;
         let guest = open(&server.url().replace("weft:", "guest:"));
         for statement in ["SELECT * FROM t", "SELECT pg_read_file('/etc/passwd')"] {
             let error = Sql::query(&guest, statement, Vec::new(), None).await.unwrap_err();

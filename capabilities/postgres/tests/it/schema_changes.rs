@@ -93,9 +93,16 @@ mod slow {
             .await;
             // A listener that has just connected drops the statements too.
             eventually("the statement stays prepared", async || {
-                stores_exactly(&other).await;
+                // A value that would be rounded is prepared again each time.
+                let insert = async || {
+                    other
+                        .query(INSERT, vec![SqlValue::Real(0.5)], None)
+                        .await
+                        .unwrap()
+                };
+                insert().await;
                 let before = other.query(prepared_at, Vec::new(), None).await.unwrap();
-                stores_exactly(&other).await;
+                insert().await;
                 !before.rows.is_empty() && before == other.query(prepared_at, Vec::new(), None).await.unwrap()
             })
             .await;
