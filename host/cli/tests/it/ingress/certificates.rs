@@ -249,7 +249,8 @@ mod services {
         );
         wait_for_https(&host, SHOP, &authority).await;
         sleep(SOME_ROUNDS).await;
-        assert_eq!(authority.requests(NEW_ORDER), 1);
+        // Each of the two accounts has ordered once.
+        assert_eq!(authority.requests(NEW_ORDER), 2);
     }
 
     #[tokio::test]

@@ -212,7 +212,7 @@ mod slow {
     #[tokio::test]
     async fn memory_of_unused_slots_is_released_after_a_peak_and_the_component_stays_loaded() {
         let weft = again(deployed(&[FAULT]), &["--no-instance-restore"]);
-        let peak = join_all((0..900).map(|_| weft.get("/fault/sleep?ms=4000&kib=100")));
+        let peak = join_all((0..900).map(|_| weft.get("/fault/sleep?ms=8000&kib=60")));
         let (replies, ()) = tokio::join!(peak, weft.wait_until_live(900));
         assert!(replies.iter().all(|reply| reply.status == 200));
 
