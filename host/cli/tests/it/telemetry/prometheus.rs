@@ -254,7 +254,7 @@ mod services {
         lattice.cli(&["deploy", &work.arg()]);
         // The monitor has no keys at this path, which is a condition.
         let jwt = format!(
-            "{{ issuer: i, jwks: 'http://{}/keys' }}",
+            "{{ issuer: i, audience: a, jwks: 'http://{}/keys' }}",
             lattice.hosts[0].monitor
         );
         lattice.cli(&[
