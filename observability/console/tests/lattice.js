@@ -1,9 +1,9 @@
 // Hosts, apps, load and network faults for the scenarios. `host/cli/tests/it/telemetry/console.rs` sets the variables.
 
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
 import { once, setMaxListeners } from "node:events";
-import { mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
+import { copyFileSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -47,6 +47,11 @@ export async function until(what, holds) {
 export async function host(name, wrapper = [], nats = NATS) {
   const data = `${FOLDER}/${name}`;
   mkdirSync(data, { mode: 0o700 });
+  // A deploy seals the passwords of its manifest, so all hosts need one root key.
+  const key = `${FOLDER}/shared.key`;
+  if (!existsSync(key)) execFileSync(WEFT, ["secret", "key", "new", "--root-key", key], { env: ENV });
+  copyFileSync(key, `${data}/root.key`);
+
   const flags = `host --nats ${nats} --name ${name} --label region=${name.split("-")[0]} --http 127.0.0.1:0 --admin 127.0.0.1:0`;
   const { child, next } = start(name, [
     ...wrapper,
