@@ -216,10 +216,12 @@ mod slow {
         let (replies, ()) = tokio::join!(peak, weft.wait_until_live(900));
         assert!(replies.iter().all(|reply| reply.status == 200));
 
+        // The peak has moved the component into a larger pool.
+        let loads = metric(&weft, LOADS).await;
         wait_for_metric(&weft, "weft_pool_memories_warm_size_bytes ", |bytes| bytes == 0).await;
 
         assert_eq!(weft.get("/fault/ok").await.status, 200);
-        assert_eq!(metric(&weft, LOADS).await, 1);
+        assert_eq!(metric(&weft, LOADS).await, loads);
     }
 
     #[tokio::test]
