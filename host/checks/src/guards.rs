@@ -90,7 +90,7 @@ pub fn opened_by_import<'a>(
         .into_values()
         .find_map(|[deployed, imported]| opened(deployed, &imported, |_| true))?;
     Some(format!(
-        "requests for {} need a token now, but the archive's {open} would take them without one: import a newer archive, or delete {} first",
+        "requests for {} need a token now, but the archive's {open} would take them without one: import a newer archive. If that path may become public, first deploy {} with `jwt: none`",
         guarded.path, guarded.app
     ))
 }

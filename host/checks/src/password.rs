@@ -118,7 +118,7 @@ pub fn need_for<'a>(
         .filter_map(manifest_of);
     let mut texts = revisions.chain(deployed.map(Manifest::to_yaml));
     let is_needed = name.name().starts_with(PASSWORD) && texts.any(|text| text.contains(&reference));
-    is_needed.then(|| format!("a deployed or retained revision needs {name}: to destroy its value, replace it with `weft secret put`"))
+    is_needed.then(|| format!("a deployed or retained revision needs {name}: to end its use, change that password on its server and in the manifest"))
 }
 
 #[cfg(test)]
