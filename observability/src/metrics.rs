@@ -37,8 +37,8 @@ pub use instrument::Timing;
 pub use latency::Latency;
 pub use operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 pub use outcome::{
-    CacheResult, CallResult, CompileOutcome, DiscardReason, Eviction, MessageOutcome, Outcome, RequestResult,
-    ShedReason, StartUpOutcome,
+    CacheResult, CallResult, CompileOutcome, DiscardReason, DroppedWork, Eviction, MessageOutcome, Outcome,
+    RequestResult, ShedReason, StartUpOutcome,
 };
 pub use readings::Readings;
 pub use snapshot::Value;
@@ -274,6 +274,7 @@ mod tests {
         actor.instance_reused();
         actor.instance_restored();
         actor.reuse_refused(DiscardReason::Handles);
+        actor.work_dropped(DroppedWork::Timer);
         DiscardReason::ALL
             .into_iter()
             .for_each(|reason| actor.instance_discarded(reason));

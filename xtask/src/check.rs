@@ -180,7 +180,7 @@ fn npm_check(folder: &Path) -> Command {
 /// Checks the format of all Go code. `go vet` needs generated bindings, so the test of the SDK for Go runs it.
 fn go_format(project: &Project) -> anyhow::Result<Command> {
     let gofmt = setup::compilers::ensure(project, &Cache::open()?)?.join("gofmt");
-    let folders = "actors/sdk/go actors/examples/polyglot/in-go actors/sdk/tests/conformance/in-go host/cli/tests/languages host/cli/tests/reports";
+    let folders = "actors/sdk/go actors/examples/polyglot/in-go actors/sdk/tests/conformance/in-go host/cli/tests/languages host/cli/tests/reports host/cli/tests/rules";
     let mut check = Command::new("sh");
     check.current_dir(project.root()).env("GOFMT", gofmt);
     check.args([
@@ -198,7 +198,7 @@ fn python_checks(project: &Project) -> anyhow::Result<[Command; 6]> {
         format!(
             "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients {SCRIPTS} \
              ../../examples/search/tests ../../examples/polyglot/in-python ../provider ../../examples/mail/smtp \
-             ../../../capabilities/provider/tests ../../../host/cli/tests/reports \
+             ../../../capabilities/provider/tests ../../../host/cli/tests/reports ../../../host/cli/tests/rules \
              ../../../host/cli/tests/sqlalchemy ../../../host/cli/tests/telemetry \
              ../../examples/checkout/shipping ../../../xtask/bench/workloads/python"
         )

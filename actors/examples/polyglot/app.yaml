@@ -14,7 +14,6 @@ actors:
     component: build/in-go.wasm
     build: weft compile in-go --lang go
     sources: [in-go, wit, go.mod]
-    preinitialize: true
     links:
       app:actors/in-c: { actor: in-c }
   in-c:

@@ -82,8 +82,7 @@ test("the formats without a locale are those of en-US", async () => {
 
   for (const time of [0, 1e12, 1_700_049_599_000, -5e13, -1e14, 8e15, NaN]) {
     for (const method of ["toLocaleString", "toLocaleDateString", "toLocaleTimeString"]) {
-      // Node.js replaces the narrow space of the standard.
-      const expected = new Date(time)[method]("en-US", { timeZone: "UTC" }).replace(/\s(?=[AP]M)/, "\u202f");
+      const expected = new Date(time)[method]("en-US", { timeZone: "UTC" });
       assert.equal(own(`new Date(${time}).${method}()`), expected);
     }
   }

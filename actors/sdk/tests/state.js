@@ -10,7 +10,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { buildSync } from "esbuild";
 import { SourceMap } from "../js/tools/source-map.js";
-import { changedState } from "../js/tools/state.js";
+import { lostState } from "../js/tools/state.js";
 
 function ofJavaScript(main) {
   const { outputFiles, metafile } = buildSync({
@@ -24,12 +24,13 @@ function ofJavaScript(main) {
     write: false,
   });
   const [map, code] = outputFiles.map(({ text }) => text);
-  return changedState({ code, map: SourceMap.of(map), metafile, output: metafile.outputs["build/a.js"] });
+  const found = lostState({ code, map: SourceMap.of(map), metafile, output: metafile.outputs["build/a.js"] });
+  return [...found.changes, ...found.timers];
 }
 
 function ofPython() {
-  const script = `from pathlib import Path; from weft_build.state import changed_state
-print(*changed_state({file: file.read_bytes() for file in Path().rglob("*.py")}, ["."], "create_app"), sep="\\n")`;
+  const script = `from pathlib import Path; from weft_build.state import lost_state
+print(*sum(lost_state({file: file.read_bytes() for file in Path().rglob("*.py")}, ["."], "create_app"), []), sep="\\n")`;
   const env = { ...process.env, PYTHONPATH: fileURLToPath(new URL("../python", import.meta.url)) };
   return execFileSync("python3", ["-Bc", script], { env, encoding: "utf8" }).split("\n").filter(Boolean);
 }
@@ -225,6 +226,36 @@ const RULES = {
         global owner
         if not owner:
             owner = request.user`,
+  ],
+  "a request sets a timer of more than a minute, and discards its handle": [
+    `== app.js
+    const MINUTE = 60 * 1000, config = { life: 5 * MINUTE };
+    process.on("SIGTERM", () => { setTimeout(exit, 2 * MINUTE); });
+    app.post("/", async (req) => {
+      setTimeout(expire, 60_001); // !
+      void globalThis.setTimeout(expire, config.life); // !
+      setTimeout(expire, MINUTE);
+      setTimeout(expire, req.life);
+      req.setTimeout(config.life);
+      const timer = setTimeout(expire, config.life);
+      setTimeout(expire, config.life).unref();
+      await new Promise((resolve) => { setTimeout(resolve, config.life); });
+    });`,
+    `== app.py
+    MINUTE = 60
+    async def expire():
+        await asyncio.sleep(5 * MINUTE)
+    async def poll():
+        while True:
+            await asyncio.sleep(5 * MINUTE)
+    @app.post("/")
+    async def handle(request):
+        loop.call_later(61, withdraw)  # !
+        asyncio.create_task(expire())  # !
+        loop.call_later(MINUTE, withdraw)
+        loop.call_later(request.life, withdraw)
+        timer = loop.call_later(5 * MINUTE, withdraw)
+        asyncio.create_task(poll())`,
   ],
   "a name that is assigned many times takes no long search": [
     `== app.js

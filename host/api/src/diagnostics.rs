@@ -85,6 +85,9 @@ pub struct HostFacts {
     /// The actors for which the host has dropped messages or changes of keys in the last 15 minutes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actors_with_dropped_events: Vec<String>,
+    /// The actors whose work was cut in the last 15 minutes, after they had answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actors_with_cut_work: Vec<String>,
     /// What the host has observed in the last minutes.
     #[serde(default)]
     pub trends: Trends,

@@ -8,6 +8,8 @@ use weft_compose::fault::Collector;
 use weft_compose::manifest::Provider;
 use weft_compose::{Capability, FaultKind, LinkTarget, Manifest, ProviderName, RouteRecord};
 
+use crate::password::Password;
+
 /// Finds the dangers that no flag of a host allows.
 pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
     let mut push = |span, text: String| faults.push(span, || FaultKind::Found(text));
@@ -30,6 +32,16 @@ pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
                 hidden(&format!("the actor `{name}`"), &format!("`{key}`")),
             );
         }
+
+        let config = actor.config.iter().map(|(key, value)| (key.as_str(), value));
+        let unsealed = config.chain(actor.args.iter().map(|value| ("args", value)));
+        for (key, _) in unsealed.filter(|(key, value)| Password::is_in_setting(key, value)) {
+            let text = format!(
+                "`{key}` of the actor `{name}` has a password, which exports would contain in clear: pass that value with `secrets` or `env` instead"
+            );
+            push(actor.name.span, text);
+        }
+
         if actor.asks_for_time_zone() {
             let text = format!(
                 "the variable TZ cannot change the local time of `{name}`, which is always UTC: remove the variable, and name the zone in the code"
@@ -66,6 +78,13 @@ pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
         if let Some(text) = route.fault() {
             push(declared.actor, text);
         }
+        if let Some(guard) = manifest.routes().find(|guard| bypasses(route, guard)) {
+            let text = format!(
+                "because of `stripPrefix`, this route gives the actor the same paths as the guarded {guard}, without a token: give it \
+                 `jwt`, or confirm with `jwt: none` that it is public"
+            );
+            push(declared.actor, text);
+        }
         if route
             .options
             .jwt
@@ -76,6 +95,19 @@ pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
             push(declared.actor, text.to_owned());
         }
     }
+}
+
+/// Whether `open` lets everybody send any path to the actor of `guard`, under another path than that of `guard`.
+fn bypasses(open: &RouteRecord, guard: &RouteRecord) -> bool {
+    let is_unconfirmed = open.options.jwt.is_none() && !open.options.is_public;
+    let strips = |route: &RouteRecord| route.strip_prefix && route.path != "/";
+    let reaches_all = !open.exact && (strips(open) || open.path == "/" && strips(guard));
+
+    guard.options.jwt.is_some()
+        && guard.actor.is_some()
+        && guard.actor == open.actor
+        && is_unconfirmed
+        && reaches_all
 }
 
 /// Finds the routes that would fetch their keys from another machine without TLS.
@@ -150,4 +182,47 @@ pub fn may_share_keys(manifest: &Manifest, one: &Provider, other: &Provider) -> 
             .any(|other| own.is_none() || other.is_none() || own == other)
     };
     matches!(one.capability, Capability::KeyValue | Capability::BlobStore) && own.iter().any(overlap)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn route_that_reaches_guarded_paths_under_another_prefix_needs_a_confirmation() {
+        for (routes, is_refused) in [
+            (
+                "path: /admin, JWT }, { actor: web, path: /v1, stripPrefix: true",
+                true,
+            ),
+            ("path: /api, stripPrefix: true, JWT }, { actor: web", true),
+            (
+                "path: /admin, JWT }, { actor: web, path: /v1, stripPrefix: true, jwt: none",
+                false,
+            ),
+            (
+                "path: /admin, JWT }, { actor: other, path: /v1, stripPrefix: true",
+                false,
+            ),
+            (
+                "path: /api, stripPrefix: true, JWT }, { actor: web, path: /health",
+                false,
+            ),
+            ("path: /admin, JWT }, { actor: web", false),
+        ] {
+            let routes = routes.replace(
+                "JWT",
+                "jwt: { issuer: me, audience: shop, jwks: 'https://id.test' }",
+            );
+            let actors = "web: { component: a.wasm }, other: { component: a.wasm }";
+            let text = format!(
+                "{{ apiVersion: weft/v1, name: a, actors: {{ {actors} }}, routes: [{{ actor: web, {routes} }}] }}"
+            );
+            let manifest = weft_compose::parse("app.yaml", &text).unwrap();
+
+            let mut faults = Collector::new(manifest.file.clone());
+            of_manifest(&manifest, &mut faults);
+            assert_eq!(faults.finish(Some(())).is_err(), is_refused, "{routes}");
+        }
+    }
 }

@@ -53,6 +53,12 @@ impl Password {
         }
     }
 
+    /// Whether an argument or a value of an actor's `config` has a credential. Neither can refer to a secret.
+    pub fn is_in_setting(key: &str, text: &str) -> bool {
+        let is_plain = text.parse::<bool>().is_ok() || text.parse::<u16>().is_ok();
+        !is_plain && Self::of_variable(&key.replace(['-', '.'], "_"), text).is_some()
+    }
+
     /// Finds the only credential in a URL, so that the address stays readable. Otherwise the whole text is the secret.
     pub fn find(option: &str, text: &str) -> Option<Result<Self, &'static str>> {
         let shown = credentials::shown(option, text);
@@ -167,6 +173,21 @@ mod tests {
         ] {
             let found = Password::of_variable(name, text).map(|found| found.unwrap().value);
             assert_eq!(found.as_deref(), sealed, "{name}={text}");
+        }
+    }
+
+    #[test]
+    fn setting_has_a_credential_only_if_its_key_or_its_url_shows_one() {
+        for (key, text, has_one) in [
+            ("api-key", "sesame", true),
+            ("db.password", "sesame", true),
+            ("args", "--database=postgres://app:sesame@db/shop", true),
+            ("args", "--password=sesame", true),
+            ("require-token", "true", false),
+            ("args", "--password-file=/a", false),
+            ("greeting", "hello", false),
+        ] {
+            assert_eq!(Password::is_in_setting(key, text), has_one, "{key}: {text}");
         }
     }
 

@@ -553,7 +553,7 @@ async fn run_guest(
     scheme: Scheme,
     request: Box<Request<RequestBody>>,
 ) -> Result<(), CallError> {
-    let _slot = slot;
+    let _slot = record.call.hold(slot);
     let component = match record.call.target().component().get().await {
         Ok(component) => component,
         Err(error) => return record.finish(Err(error.into())),

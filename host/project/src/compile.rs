@@ -52,11 +52,12 @@ pub fn actor(
     module: Option<PathBuf>,
     flags: &[OsString],
 ) -> Result<(), Failure> {
+    let is_go = lang == Some(Source::Go);
     let job = Job {
         project,
         actor,
         flags,
-        worlds: Worlds::read(project, actor)?,
+        worlds: Worlds::read(project, actor, is_go)?,
         scratch: format!("build/.cache/{actor}"),
     };
     let scratch = project.path(&job.scratch);
@@ -68,7 +69,12 @@ pub fn actor(
     }
     let file = module.unwrap_or_else(|| project.path(job.module()));
     let module = fs::read(&file).map_err(Failure::io("read", &file))?;
-    let component = component(&module, &job.worlds).map_err(|reason| {
+    let component = if is_go {
+        component_of_go(&module, &job.worlds)
+    } else {
+        component(&module, &job.worlds)
+    };
+    let component = component.map_err(|reason| {
         let text = format!("the code of {actor} does not match the world in wit/{actor}.wit: {reason}");
         Failure::text(Exit::Input, text)
     })?;
@@ -124,13 +130,19 @@ impl Job<'_> {
     }
 }
 
+fn text(error: impl std::fmt::Display) -> String {
+    format!("{error:#}")
+}
+
+/// Like [`component`], for a module whose initialization becomes the start-up.
+fn component_of_go(module: &[u8], worlds: &Worlds) -> Result<Vec<u8>, String> {
+    let module = go::start_up::of_module(module).map_err(text)?;
+    go::start_up::of_adapter(&component(&module, worlds)?).map_err(text)
+}
+
 /// Wraps a core module into a component. Removes the debug information, except for the names of functions, which the
 /// host's backtraces show.
 fn component(module: &[u8], worlds: &Worlds) -> Result<Vec<u8>, String> {
-    fn text(error: impl std::fmt::Display) -> String {
-        format!("{error:#}")
-    }
-
     if !Parser::is_core_wasm(module) {
         return Err("the file is not a core WebAssembly module".to_owned());
     }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use weft_compose::{ActorName, Limits};
 use weft_observability::ActorMetrics;
+use weft_observability::metrics::DroppedWork;
 
 /// The most failures of one actor that are logged per second. Metrics count every failure.
 const FAILURES_LOGGED_PER_S: u64 = 10;
@@ -43,6 +44,8 @@ pub struct ActorInfo {
     pub(crate) is_replayed: bool,
     /// When a message or a change for the actor was last dropped.
     last_drop: Mutex<Option<Instant>>,
+    /// When running work of the actor was last cut.
+    last_cut: Mutex<Option<Instant>>,
     failure_log: Rate,
     guest_log: Rate,
     guest_log_cut: Rate,
@@ -71,6 +74,7 @@ impl ActorInfo {
             cpu_bound: CpuBound::default(),
             outgoing: Arc::new(Semaphore::new(OUTGOING_REQUESTS_MAX)),
             last_drop: Mutex::default(),
+            last_cut: Mutex::default(),
             failure_log: Rate::default(),
             guest_log: Rate::default(),
             guest_log_cut: Rate::default(),
@@ -86,6 +90,19 @@ impl ActorInfo {
     /// Whether a message or a change for the actor was dropped within `time`.
     pub fn has_dropped_events_within(&self, time: std::time::Duration) -> bool {
         self.last_drop.lock().is_some_and(|at| at.elapsed() <= time)
+    }
+
+    /// Counts work that an invocation has begun and not finished.
+    pub(crate) fn note_dropped_work(&self, kind: DroppedWork) {
+        self.metrics.work_dropped(kind);
+        if kind == DroppedWork::Cut {
+            *self.last_cut.lock() = Some(Instant::now());
+        }
+    }
+
+    /// Whether running work of the actor was cut within `time`.
+    pub fn has_cut_work_within(&self, time: std::time::Duration) -> bool {
+        self.last_cut.lock().is_some_and(|at| at.elapsed() <= time)
     }
 
     /// Whether another failure may be logged. The rate is limited so that a client cannot fill the log with failures.

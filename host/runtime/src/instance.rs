@@ -33,6 +33,7 @@ use weft_observability::metrics::DiscardReason;
 
 use crate::artifact::lazy::ComponentGuard;
 use crate::invocation::Invocation;
+use crate::invocation::after_response::displace_one;
 use crate::loader::LoadedComponent;
 use crate::restore::Restorer;
 pub use crate::restore::faults::{InvocationThread, watch_threads};
@@ -207,8 +208,12 @@ impl LiveInstance {
             match component.pre.instantiate_async(&mut self.store).await {
                 Err(error) if error.is::<PoolConcurrencyLimitError>() && evictions < EVICTIONS_MAX => {
                     // Retry at least once, because another thread may have evicted them since the pool was full.
-                    if !drop_restored() && evictions > 0 {
-                        return Err(error);
+                    let has_dropped = drop_restored();
+                    if has_dropped || !displace_one().await {
+                        if !has_dropped && evictions > 0 {
+                            return Err(error);
+                        }
+                        evictions += 1;
                     }
 
                     self.store = new_store(
@@ -217,7 +222,6 @@ impl LiveInstance {
                         component.handles_max,
                         self.store.data().call().clone(),
                     );
-                    evictions += 1;
                 }
                 instance => break instance?,
             }

@@ -5,6 +5,7 @@
 //! invocation, and [`crate::call`] for calls between actors.
 
 mod activity;
+pub(crate) mod after_response;
 pub(crate) mod awaited;
 mod causes;
 mod guest_spans;
@@ -36,6 +37,7 @@ use weft_secrets::Secret;
 
 pub(crate) use self::activity::Ending as ActivityEnding;
 pub use self::activity::{Activity, FrameworkRoute, ManifestRoute};
+use self::after_response::AfterResponse;
 use self::awaited::AwaitedCalls;
 pub use self::causes::Causes;
 pub(crate) use self::guest_spans::GuestSpans;
@@ -140,6 +142,7 @@ pub struct Invocation {
     pub(crate) awaited: OnceLock<Box<AwaitedCalls>>,
     /// The start-up that its guest runs first, if there is one.
     pub(crate) start_up: StartUp,
+    after_response: AfterResponse,
     new_calls: NewCalls,
     expired: AtomicBool,
     /// Whether it was cancelled or has failed, so that its guest did not choose to drop what was still running.
@@ -411,6 +414,7 @@ impl Invocation {
             instance: OnceLock::new(),
             awaited: OnceLock::new(),
             start_up: StartUp::default(),
+            after_response: AfterResponse::default(),
             new_calls: NewCalls::default(),
             expired: AtomicBool::new(false),
             is_interrupted: AtomicBool::new(false),

@@ -158,6 +158,7 @@ impl Record {
         if outcome != Outcome::Ok {
             call.is_interrupted
                 .store(true, std::sync::atomic::Ordering::Relaxed);
+            call.note_interrupted_work();
         }
 
         let uncaught = call.causes.uncaught();

@@ -76,7 +76,8 @@ impl StartUp<'_> {
         secrets: impl FnOnce() -> Vec<Secret>,
     ) -> Option<Arc<LazyComponent>> {
         // The result of `preinitialize` exists only as machine code, from which no template can be made.
-        let can_start = !self.record.preinitialize && self.links.missing_secret.is_none();
+        let is_initialized = self.record.preinitialize && self.component.description.has_initializer;
+        let can_start = !is_initialized && self.links.missing_secret.is_none();
         self.component
             .description
             .start_up()

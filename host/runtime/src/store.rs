@@ -210,7 +210,7 @@ impl InstanceState {
         (bodies.others() < BLOB_BODIES_MAX).then(|| bodies.clone())
     }
 
-    fn resources(&mut self) -> impl Iterator<Item = &dyn Any> {
+    pub(crate) fn resources(&mut self) -> impl Iterator<Item = &dyn Any> {
         self.table
             .iter_mut()
             .map(|(_, entry)| entry.into_entry_mut() as &dyn Any)

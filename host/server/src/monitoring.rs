@@ -34,6 +34,7 @@ use weft_observability::{Exports, HostMetrics, Telemetry};
 use weft_os::clock::seconds_now;
 use weft_os::clock::{process_cpu_time, unix_seconds};
 use weft_providers::lattice_store::LatticeServers;
+use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::snapshot::Snapshot;
 
 pub(crate) use self::copies::Copied;
@@ -430,7 +431,14 @@ impl Monitoring {
             export_errors: self.exports.errors(),
             reached_connection_limit: self.status.ingress.reached_limit(),
             late_jobs_s: late_jobs_s(&self.deployer.invoker.state.load()),
-            actors_with_dropped_events: actors_with_dropped_events(&self.deployer.invoker.state.load()),
+            actors_with_dropped_events: recently_affected(
+                &self.deployer.invoker.state.load(),
+                ActorInfo::has_dropped_events_within,
+            ),
+            actors_with_cut_work: recently_affected(
+                &self.deployer.invoker.state.load(),
+                ActorInfo::has_cut_work_within,
+            ),
             trends: self.minutes.lock().trends(),
             nats: self.nats_facts(),
         }
@@ -472,10 +480,10 @@ fn late_jobs_s(state: &Snapshot) -> BTreeMap<String, u64> {
     late.collect()
 }
 
-fn actors_with_dropped_events(state: &Snapshot) -> Vec<String> {
+fn recently_affected(state: &Snapshot, is_affected_within: fn(&ActorInfo, Duration) -> bool) -> Vec<String> {
     const RECENT: Duration = Duration::from_mins(15);
 
     let all = state.actors().iter().map(|state| &state.actor.info);
-    let affected = all.filter(|info| info.has_dropped_events_within(RECENT));
+    let affected = all.filter(|info| is_affected_within(info, RECENT));
     affected.map(|info| info.name.to_string()).collect()
 }

@@ -21,7 +21,9 @@ use super::instrument::{Counter, Histogram, Timing};
 use super::latency::{LastError, Latencies};
 use super::nanos;
 use super::operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
-use super::outcome::{CallResult, DiscardReason, MessageOutcome, Outcome, RequestResult, ShedReason};
+use super::outcome::{
+    CallResult, DiscardReason, DroppedWork, MessageOutcome, Outcome, RequestResult, ShedReason,
+};
 use crate::stats::{Counts, Series, Total};
 
 /// The maximum number of actors with separate histograms, which together render to about 4 MB of text. The first actors
@@ -70,6 +72,7 @@ pub struct ActorMetrics {
     restored: Counter,
     discarded: [Counter; DiscardReason::ALL.len()],
     reuse_refused: [Counter; DiscardReason::ALL.len()],
+    dropped_work: [Counter; DroppedWork::ALL.len()],
     object_bytes: [Counter; ObjectBytes::ALL.len()],
     messages: [Counter; MessageOutcome::ALL.len()],
     changes: [Counter; MessageOutcome::ALL.len()],
@@ -136,6 +139,7 @@ impl ActorMetrics {
             restored: Default::default(),
             discarded: Default::default(),
             reuse_refused: Default::default(),
+            dropped_work: Default::default(),
             object_bytes: Default::default(),
             messages: Default::default(),
             changes: Default::default(),
@@ -358,6 +362,11 @@ impl ActorMetrics {
     /// Counts an instance that was not reused, although its actor enables reuse.
     pub fn reuse_refused(&self, reason: DiscardReason) {
         self.reuse_refused[reason as usize].add(1);
+    }
+
+    /// Counts an invocation that has ended before its work.
+    pub fn work_dropped(&self, kind: DroppedWork) {
+        self.dropped_work[kind as usize].add(1);
     }
 
     /// Counts bytes of objects that this actor read or wrote.

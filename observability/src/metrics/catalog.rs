@@ -267,6 +267,8 @@ catalog! {
             "Instances that were not restored after an invocation that succeeded: `component`, `grown`, `dirty`, `handles`, `tasks`, `age`, `full` or `failed`.";
         INSTANCE_REUSE_REFUSED: Counter, count("{instance}"), "weft.instance.reuse_refused", [WEFT_ACTOR, WEFT_REASON],
             "Instances that could not be reused, although their actor sets `limits.reuse`: `handles`, `tasks`, `grown` or `full`.";
+        DROPPED_WORK: Counter, count("{invocation}"), "weft.instance.dropped_work", [WEFT_ACTOR, WEFT_REASON],
+            "Invocations that have ended before their work: `timer` if a timer has not fired, and `cut` if work was still running.";
         MEMORIES_WARM: Gauge, count("{memory}"), "weft.pool.memories.warm", [],
             "Linear memories that stay resident for the next instance.";
         MEMORIES_WARM_SIZE: Gauge, Unit::Bytes, "weft.pool.memories.warm.size", [],

@@ -192,6 +192,27 @@ impl DiscardReason {
     }
 }
 
+/// The kind of work that an invocation has begun and not finished.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum DroppedWork {
+    /// A timer has not fired. Programs often forget to clear a timeout, so this need not be a loss.
+    Timer,
+    /// Work was ended while it ran.
+    Cut,
+}
+
+impl DroppedWork {
+    pub const ALL: [Self; 2] = [Self::Timer, Self::Cut];
+
+    /// The value of the attribute `weft.reason`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Timer => "timer",
+            Self::Cut => "cut",
+        }
+    }
+}
+
 /// The outcome of a message of a subscription, or of a key change of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MessageOutcome {

@@ -125,6 +125,7 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     actor.instance_restored();
     actor.instance_discarded(DiscardReason::Grown);
     actor.reuse_refused(DiscardReason::Handles);
+    actor.work_dropped(weft_observability::metrics::DroppedWork::Timer);
     for dropped in [false, true] {
         actor.guest_span(dropped);
         actor.guest_point(dropped);

@@ -1,14 +1,13 @@
 // Package invocation prepares Go's runtime for an invocation. Only generated code calls it.
 //
-// With `preinitialize`, all instances start from the same memory, which contains the state of the random number
-// generator and a copy of the environment that lacks the variables with secrets.
+// All instances start from the memory that the start-up has left, which contains the state of the random number generator.
 package invocation
 
 import (
 	"syscall"
 	"unsafe"
 
-	environment "weft/internal/wit/wasi_cli_environment"
+	"weft/internal/report"
 )
 
 // generator has the layout of runtime.globalRand, from which the runtime seeds the generator of each thread. Go has no
@@ -63,13 +62,13 @@ func init() {
 		panic("this version of weft cannot reseed the random numbers of this version of Go: upgrade weft, or use Go 1.26")
 	}
 	reseedRandomly()
+
+	// The runtime and this function have each taken one seed, and Begin replaces both.
+	report.SendToWeft(`{"start-up":{"seed-bytes":64}}`)
 }
 
-// Begin gives the invocation its own random numbers, and the current values of the actor's variables.
+// Begin gives the invocation its own random numbers.
 func Begin() {
 	reseedRandomly()
-	for _, variable := range environment.GetEnvironment() {
-		// The host accepts only valid names and values.
-		_ = syscall.Setenv(variable.F0, variable.F1)
-	}
+	isRunning = true
 }

@@ -16,12 +16,19 @@ export function warnOfIgnored(owner: string, options: unknown, names: string, re
   }
 }
 
-const OF_TCP = "blockList family hints localAddress localPort lookup onread";
-const OF_TLS =
-  "ALPNProtocols ciphers ecdhCurve maxVersion pskCallback requestOCSP secureOptions secureProtocol sigalgs";
+/** Throws if one of `names` is set. Without such an option, a program would get other data, or reach other servers. */
+export function refuse(owner: string, options: unknown, names: string, reason: string): void {
+  const set = options && names.split(" ").find((name) => Object(options)[name]);
+  if (set) throw new TypeError(`${owner} cannot use the option ${set}, because ${reason}`);
+}
 
-/** Names the options with which a client would choose how it connects. */
-export function warnOfConnection(owner: string, options: { rejectUnauthorized?: boolean } | undefined): void {
+const REFUSED = "blockList localAddress localPort lookup onread pskCallback";
+const OF_TCP = "family hints";
+const OF_TLS = "ALPNProtocols ciphers ecdhCurve maxVersion requestOCSP secureOptions secureProtocol sigalgs";
+
+/** Refuses or names the options with which a client would choose how it connects. */
+export function checkConnection(owner: string, options: { rejectUnauthorized?: boolean } | undefined): void {
+  refuse(owner, options, REFUSED, "the host opens the connections");
   warnOfIgnored(owner, options, `${OF_TCP} ${OF_TLS}`, "the host opens the connections");
 
   const unverified = { rejectUnauthorized: options?.rejectUnauthorized === false };

@@ -6,7 +6,7 @@ import { codes, constants } from "unenv/node/zlib";
 import { viewOf } from "../runtime/web/idl.ts";
 import { Buffer } from "./buffer.ts";
 import { withCallback } from "./callbacks.ts";
-import { warnOfIgnored } from "./options.ts";
+import { refuse } from "./options.ts";
 
 /** The size of the window also tells zlib the format. */
 const WINDOW_BITS = { Deflate: 15, DeflateRaw: -15, Gzip: 31, Inflate: 15, InflateRaw: -15, Gunzip: 31, Unzip: 47 };
@@ -18,7 +18,7 @@ const STEP_LEN = 4096;
 /** Returns a function that converts the next bytes. Its second argument is a mode of flushing, or `true` at the end. */
 function converter(format: Format, given: ZlibOptions, emit: (bytes: Uint8Array) => void) {
   const { level = -1, memLevel = 8, strategy = 0, windowBits = WINDOW_BITS_MAX, dictionary, finishFlush } = given;
-  warnOfIgnored("node:zlib", given, "info", "its functions return only the bytes");
+  refuse("node:zlib", given, "info", "its functions return only the bytes");
 
   // The largest window can read all data.
   const compresses = /^(Deflate|Gzip)/.test(format);

@@ -1,5 +1,6 @@
 // Formats numbers and dates for code that never names a locale or an option. The results are those of the polyfills of Intl.
 import { define } from "../runtime/hooks.ts";
+import "./locale-of-arrays.ts";
 
 const DECIMALS_MAX = 3;
 const OPTIONS = { locale: "en", calendar: "gregory", numberingSystem: "latn", timeZone: "UTC" };
@@ -34,7 +35,7 @@ function dateText(date: Date): string {
 function timeText(date: Date): string {
   const hours = date.getUTCHours();
   const rest = [date.getUTCMinutes(), date.getUTCSeconds()].map((part) => `${part}`.padStart(2, "0"));
-  return `${[hours % 12 || 12, ...rest].join(":")}\u202f${hours < 12 ? "AM" : "PM"}`;
+  return `${[hours % 12 || 12, ...rest].join(":")} ${hours < 12 ? "AM" : "PM"}`;
 }
 
 function defineFormat<T>(owner: object, name: string, format: (value: T) => string): void {

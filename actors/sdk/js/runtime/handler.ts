@@ -1,4 +1,4 @@
-// Answers a request of `wasi:http` with the response of the app, and keeps the invocation alive for `waitUntil`.
+// Answers a request of `wasi:http` with the response of the app, and keeps the invocation alive for the work that follows.
 import { exit } from "wasi:cli/exit@0.2.10";
 import { env } from "./environment.ts";
 import { hooks } from "./hooks.ts";
@@ -6,7 +6,7 @@ import { reportRejections } from "./rejections.ts";
 import type { OutgoingBody } from "./wasi/bodies.ts";
 import { SHORT_TEXT_LEN_MAX, sendShortText } from "./wasi/common.ts";
 import { sendHead } from "./wasi/heads.ts";
-import { defer, reactions, requestTurn } from "./wasi/loop.ts";
+import { defer, finishWork, hasWork, reactions, requestTurn } from "./wasi/loop.ts";
 import { headOf, pack, setResult } from "./wasi/packed.ts";
 import { type Source, discard, encoded, lengthOf, writeAll } from "./web/body.ts";
 import { Event, type EventTarget, dispatch, hasListeners } from "./web/events.ts";
@@ -74,6 +74,8 @@ export class Exchange {
   /** Whether the response has ended. */
   declare isSent: boolean;
   declare isBroken: boolean;
+  /** Whether the invocation has begun to wait for the timers and requests that its handler has left. */
+  declare isFinishing: boolean;
   /** The number of things for which the invocation waits: its response, and the promises of `waitUntil`. */
   declare unfinished: number;
   declare ending: PromiseWithResolvers<void>;
@@ -82,7 +84,7 @@ export class Exchange {
     this.request = request;
     this.resultAt = resultAt;
     this.outparam = outparam;
-    this.isAnswered = this.isSent = this.isBroken = false;
+    this.isAnswered = this.isSent = this.isBroken = this.isFinishing = false;
     this.body = undefined;
     this.unfinished = 1;
     this.ending = (!hooks.isBuilding && prepared.pop()) || Promise.withResolvers();
@@ -146,7 +148,7 @@ export class Exchange {
     const isHead = this.request[STATE].method === "HEAD";
     const plain = response[PLAIN];
     // The host gets a packed response only when the invocation ends.
-    const isLast = this.unfinished === 1 && !hooks.runningCalls && !hooks.sendStarted;
+    const isLast = this.unfinished === 1 && !hooks.runningCalls && !hooks.sendStarted && !hasWork();
     if (this.resultAt !== 0 && isLast && !isHead && this.pack(response)) {
       this.isSent = true;
       return this.finishOne();
@@ -205,6 +207,10 @@ export class Exchange {
     if (--this.unfinished > 0) return;
     if (hooks.runningCalls) return this.waitUntil(hooks.runningCalls);
     hooks.sendStarted?.();
+    if (!this.isFinishing && hasWork()) {
+      this.isFinishing = true;
+      return this.waitUntil(finishWork());
+    }
     if (this.isBroken) exit({ tag: "err", val: undefined });
     reactions.hasEnded = hooks.isReused = true;
     reportRejections();

@@ -111,7 +111,13 @@ interface Hooks {
   /** Calls a function of the app, and returns its checked result for the bindings. */
   runExport(signature: Signature, implementation: (...args: unknown[]) => unknown, args: unknown[]): Promise<unknown>;
   /** The event loop, for src/calls.ts and the bindings. */
-  loop: { waitFor(pollable: number, task: () => void): void; defer(task: () => void): void; reset(): void };
+  loop: {
+    waitFor(pollable: number, task: () => void): void;
+    defer(task: () => void): void;
+    reset(): void;
+    isIdle(): boolean;
+    finishCall(): Promise<void>;
+  };
   /** While awaited calls are running, it is a promise of their end. */
   runningCalls?: Promise<void>;
   refuseImport(name: string): Error;

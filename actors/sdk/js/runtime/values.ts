@@ -229,7 +229,13 @@ hooks.checkInteger = (kind, value) => checked("a function of the host", "an inte
 hooks.checkArguments = ({ name, params }, args) =>
   params.map((param, at) => checked(name, param.name, param.type, args[at]));
 
-hooks.runExport = async ({ name, result }, implementation, args) => {
+hooks.runExport = async (signature, implementation, args) => {
+  const answer = await checkedAnswer(signature, implementation, args);
+  if (hooks.loop && !hooks.loop.isIdle()) await hooks.loop.finishCall();
+  return answer;
+};
+
+const checkedAnswer: typeof hooks.runExport = async ({ name, result }, implementation, args) => {
   if (result?.kind !== "result") return answerOf(name, result, await implementation(...args));
 
   const { 0: ok, 1: err } = result.cases;

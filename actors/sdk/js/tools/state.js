@@ -1,6 +1,8 @@
 // Fails the build if a request would change the project's top-level state, because the next request would not see that change.
+// A timer that is due after its invocation is such state too.
 //
 // tests/state.js has the cases. python/weft_build/state.py applies the same rules.
+import { isLateTimer } from "./late-timers.js";
 import { BuildError, read } from "./project.js";
 import { Program, above, isClass, isFunction, keyOf } from "./syntax.js";
 
@@ -156,10 +158,10 @@ function isMarked(place) {
 }
 
 /**
- * Describes each variable or object of the top-level code that a request may change.
- * @type {(bundle: import("./gaps.js").Bundle) => string[]}
+ * Describes each variable or object of the top-level code that a request may change, and names the place of each late timer.
+ * @type {(bundle: import("./gaps.js").Bundle) => { changes: string[], timers: string[] }}
  */
-export function changedState(bundle) {
+export function lostState(bundle) {
   const program = new Program(bundle);
   const topLevel = new TopLevel(program);
   const textOf = (/** @type {Node} */ { start, end }) => bundle.code.slice(start, end);
@@ -192,12 +194,18 @@ export function changedState(bundle) {
     if (place && !place.includes("node_modules/") && !marked.filter(Boolean).some(isMarked))
       found.set(state, `${place}: \`${textOf(name)}\` is changed at ${placeOf(node)}`);
   }
-  return [...found.values()];
+
+  const timers = program.nodes.filter((node) => isLateTimer(program, node) && !topLevel.contains(node));
+  return { changes: [...found.values()], timers: timers.map(placeOf) };
 }
 
 /** @type {(target: import("./options.js").Target, bundle: import("./gaps.js").Bundle) => void} */
 export function checkState({ actor }, bundle) {
-  const found = changedState(bundle);
+  const { changes: found, timers } = lostState(bundle);
+  if (timers.length > 0)
+    throw new BuildError(
+      `${timers[0]}: this timer would never fire, because an invocation waits only for the timers that are due within a minute: use a job with a delay, or a key with a TTL`,
+    );
   if (found.length === 0) return;
 
   const listed = [...found.slice(0, LISTED_MAX), ...(found.length > LISTED_MAX ? ["and others"] : [])];

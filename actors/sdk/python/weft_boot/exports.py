@@ -18,7 +18,7 @@ import wit_world
 from componentize_py_types import Err
 from wit_world.imports.environment import get_environment
 
-from weft_sdk import _report, _server
+from weft_sdk import _host, _report, _server
 
 from . import settings, values
 
@@ -154,7 +154,13 @@ def _synchronous(function: Callable[..., Any], declared: Callable[..., Any]) -> 
     def call(*args: Any) -> Any:
         # A decorator can hide that a function is `async`.
         value = function(*args)
-        return importlib.import_module("weft_sdk._loop").run(value) if isinstance(value, CoroutineType) else value
+        if isinstance(value, CoroutineType):
+            value = importlib.import_module("weft_sdk._loop").run_call(value)
+
+        # A connection that the function has left open may have jobs.
+        while _host.before_end:
+            _host.before_end.pop()()
+        return value
 
     return call
 

@@ -206,9 +206,9 @@ def _requests(adapters: Any) -> None:
             raise kind(error, request=outgoing) from error
 
     def send(adapter: Any, outgoing: Any, stream: bool = False, timeout: Any = None, *_: Any, **options: Any) -> Any:
-        refuse("requests", {"cert": options.get("cert")}, _BY_HOST)
-        chosen = {"proxies": options.get("proxies"), "verify": options.get("verify", True) is not True}
-        warn_of_ignored("requests", chosen, _BY_HOST)
+        proxy = adapters.select_proxy(outgoing.url, options.get("proxies"))
+        refuse("requests", {"cert": options.get("cert"), "proxies": proxy}, _BY_HOST)
+        warn_of_ignored("requests", {"verify": options.get("verify", True) is not True}, _BY_HOST)
 
         retries, body = adapter.max_retries, _whole(outgoing.body)
         while True:
@@ -256,8 +256,9 @@ def _httpx(httpx: Any) -> None:
             return response_of(await send_async(*arguments))
 
     def init(_: object, verify: object = True, *__: object, **options: object) -> None:
-        refuse("httpx", {name: options.get(name) for name in ("cert", "local_address", "retries", "uds")}, _BY_HOST)
-        warn_of_ignored("httpx", {"proxy": options.get("proxy"), "verify": verify is not True}, _BY_HOST)
+        refused = ("cert", "local_address", "proxy", "retries", "uds")
+        refuse("httpx", {name: options.get(name) for name in refused}, _BY_HOST)
+        warn_of_ignored("httpx", {"verify": verify is not True}, _BY_HOST)
 
     common = {"__init__": init}
     blocking = type("HTTPTransport", (httpx.BaseTransport,), {**common, "handle_request": handle})

@@ -17,6 +17,7 @@ from typing import Any
 import weft_config
 from componentize_py_types import Err, Ok, Some
 
+from weft_sdk import _host
 from weft_sdk._bindings import Import, imports, module_of, python_name, renamed
 
 Check = Callable[[Any], Any]
@@ -217,6 +218,16 @@ def _required_count(function: Json) -> int:
     return max((at + 1 for at, (_, type_) in enumerate(function["params"]) if not _is_option(type_)), default=0)
 
 
+def _noting_jobs(function: Callable[..., None]) -> Callable[..., None]:
+    @functools.wraps(function)
+    def call(*args: object) -> None:
+        function(*args)
+        while _host.after_job:
+            _host.after_job.pop()()
+
+    return call
+
+
 def _checked_import(unchecked: Any, function: Json) -> Callable[..., Any]:
     checks = [_named_check(function, python_name(name), type_) for name, type_ in function["params"]]
     unchecked.__defaults__ = (None,) * (len(checks) - _required_count(function))
@@ -235,6 +246,9 @@ def _checked_import(unchecked: Any, function: Json) -> Callable[..., Any]:
             bound.apply_defaults()
             args = bound.args
         return list(map(operator.call, checks, args))
+
+    if function["result"] is None:
+        unchecked = _noting_jobs(unchecked)
 
     @functools.wraps(unchecked)
     def checked(*args: object, **named: object) -> Any:

@@ -1,5 +1,7 @@
 """Fails the build if a request would change top-level state, because the next request would not see that change.
 
+A timer that is due after its invocation is such state too.
+
 tests/state.js has the cases. js/tools/state.js applies the same rules.
 """
 
@@ -8,6 +10,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from . import fail
+from .late_timers import is_late_timer
 from .layout import Layout
 from .syntax import GENERATORS, Element, Function, Literal, Program, name_of
 
@@ -161,8 +164,11 @@ def _variable_changed_by(program: Program, top_level: TopLevel, node: ast.AST) -
     return node, bindings[0]
 
 
-def changed_state(sources: dict[Path, bytes], roots: list[str], factory: str | None) -> list[str]:
-    """Describes each variable or object of the top-level code that a request may change. `factory` creates the app."""
+def lost_state(sources: dict[Path, bytes], roots: list[str], factory: str | None) -> tuple[list[str], list[str]]:
+    """Describes each variable or object of the top-level code that a request may change, and each late timer.
+
+    `factory` is the function that creates the app.
+    """
     program = Program(sources, roots)
     top_level = TopLevel(program, factory)
 
@@ -184,7 +190,9 @@ def changed_state(sources: dict[Path, bytes], roots: list[str], factory: str | N
         if top_level.contains(state) and not is_marked(state) and not is_marked(node):
             places = ["{}:{}".format(*place_of(each)) for each in (state, node)]
             found.setdefault(state, f"{places[0]}: `{ast.unparse(name)}` is changed at {places[1]}")
-    return list(found.values())
+
+    timers = [node for node in program.nodes if is_late_timer(program, node) and not top_level.contains(node)]
+    return list(found.values()), ["{}:{}".format(*place_of(node)) for node in timers]
 
 
 def check(actor: str, own: Layout) -> None:
@@ -194,7 +202,13 @@ def check(actor: str, own: Layout) -> None:
 
     sources = {shown(file): text for file, text in own.sources().items()}
     factory = own.app.removesuffix("()") if own.app and own.app.endswith("()") else None
-    found = changed_state(sources, [str(shown(Path(root))) for root in own.path], factory)
+    found, timers = lost_state(sources, [str(shown(Path(root))) for root in own.path], factory)
+
+    if timers:
+        fail(
+            f"{timers[0]}: this timer would never fire, because an invocation waits only for the timers that are due "
+            "within a minute: use a job with a delay, or a key with a TTL"
+        )
 
     if listed := "".join(f"\n  - {line}" for line in found[:LISTED_MAX] + ["and others"] * (len(found) > LISTED_MAX)):
         fail(

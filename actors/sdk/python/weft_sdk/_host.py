@@ -21,6 +21,12 @@ is_starting = False
 after_switch: list[Callable[[], None]] = []
 """The functions that tell the host the state of the task that runs next."""
 
+before_end: list[Callable[[], None]] = []
+"""The functions that run once when the current call has succeeded."""
+
+after_job: list[Callable[[], None]] = []
+"""The functions that run once after the next call without a result, which may be a job."""
+
 _MESSAGES = {
     "busy": "the database is busy, or the transaction conflicts with another (see the provider's `isolation`)",
     "deadline-exceeded": "the statement did not finish in time",

@@ -9,14 +9,15 @@ import weakref
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from . import _host
 from ._bindings import module_of
 from ._host import T, after_switch
 
 _clock = module_of("imports", "wasi:clocks/monotonic-clock@0.2.10")
 _poll = module_of("imports", "wasi:io/poll@0.2.10")
 
-# After its response, an invocation waits for its requests, and for the timers that are due within this time.
-_AFTER_RESPONSE_S = 30
+# After its handler, an invocation waits for its requests, and for the timers that are due within this time.
+_AFTER_RESPONSE_S = 60
 
 
 class _Selector:
@@ -150,9 +151,22 @@ async def finish_work(earlier: set[object]) -> None:
     await ended
 
 
+def _count_dropped(loop: Any) -> None:
+    """A task that nothing can wake does not count."""
+    from . import _report
+
+    if any(not future.cancelled() for future in loop._selector.pollables):
+        _report.dropped("task")
+    elif any(not timer.cancelled() for timer in loop._scheduled):
+        _report.dropped("timer")
+
+
 def _close(loop: Loop) -> None:
     """Cancels the tasks and the timers that are left, and names each of them."""
     tasks = asyncio.all_tasks(loop)
+    if not _host.is_starting:
+        _count_dropped(loop)
+
     for task in tasks:
         if not task.cancelling():
             frames = task.get_stack(limit=1)
@@ -194,3 +208,10 @@ def run_handler(handler: Coroutine[Any, Any, T], respond: Callable[[T, bool], No
             loop.run_until_complete(finish_work(set()))
     finally:
         _close(loop)
+
+
+def run_call(call: Coroutine[Any, Any, T]) -> T:
+    """Runs an export other than the HTTP handler, and then the work that it has left."""
+    results: list[T] = []
+    run_handler(call, lambda result, _: results.append(result))
+    return results[0]

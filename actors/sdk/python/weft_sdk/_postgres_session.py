@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from . import config, sql
 from ._host import T
+from ._implicit import Reads
 from ._postgres_errors import InterfaceError, NotSupportedError, OperationalError, converted, lookup
 from ._postgres_settings import UTC, change_of
 from ._postgres_statements import Statement
@@ -44,6 +45,7 @@ class Session:
     def __init__(self, address: dict[str, Any], link: Link | None) -> None:
         self._address, self._link = address, link
         self._transaction: sql.Transaction | None = None
+        self._reads: Reads | None = None
         self.has_failed = False
         # Whether the client has not asked for the transaction.
         self._is_implicit = False
@@ -114,12 +116,23 @@ class Session:
         if not self._transaction:
             self._check_login()
             self._transaction = self._translated(self._database.transaction)
+            self._reads = Reads(lambda: self.end(commits=not self.has_failed))
             for text in [*self._locals.values(), *[f"SET TRANSACTION {self.default_modes}"] * bool(self.default_modes)]:
                 self._execute(text)
         if modes:
             self._execute(f"SET TRANSACTION {modes}")
 
+    def end_reads(self) -> None:
+        """From now on, only a commit keeps the jobs of the transaction."""
+        if self._reads:
+            self._reads.end()
+
+    def keep_jobs(self) -> None:
+        if self._reads:
+            self._reads.keep_jobs()
+
     def end(self, commits: bool) -> None:
+        self.end_reads()
         transaction, has_failed, own_locals = self._transaction, self.has_failed, self._locals
         self._transaction, self.has_failed, self._locals = None, False, self._committed_locals
         self._is_implicit = False
@@ -194,6 +207,9 @@ class Session:
             advice = "create it with ON COMMIT DROP in a transaction"
             raise NotSupportedError(f"a temporary table would not outlast its transaction: {advice}")
 
+        if statement.may_write:
+            self.end_reads()
+
         if not statement.has_rows:
             changed = self._execute(text, params)
             self._follow_savepoint(statement)
@@ -210,6 +226,7 @@ class Session:
         words = " ".join(statement.words[:12])
         if begins := re.match(r"BEGIN( WORK| TRANSACTION)?|START TRANSACTION", words):
             self.begin(words[begins.end() :].strip())
+            self.end_reads()
             self._is_implicit = False
             return Result("BEGIN")
         if re.fullmatch(r"(COMMIT|END|ROLLBACK|ABORT)( WORK| TRANSACTION)?", words):

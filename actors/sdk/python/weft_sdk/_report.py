@@ -46,6 +46,11 @@ def _write(**report: object) -> None:
             stream.blocking_write_and_flush(line[start : start + _WRITE_LEN_MAX])
 
 
+def dropped(kind: str) -> None:
+    """Reports that the invocation ends before a `timer` is due, or while a `task` can still run."""
+    _send(dropped=kind)
+
+
 def output(descriptor: int, data: bytes) -> None:
     """Sends text that was written to standard output or to standard error."""
     _write(level="info" if descriptor == 1 else "warn", message=data.decode(errors="replace"))

@@ -7,7 +7,7 @@ from sqlalchemy.dialects import registry
 from sqlalchemy.dialects.postgresql.psycopg2 import PGDialect_psycopg2
 from sqlalchemy.pool import NullPool
 
-from . import postgres
+from . import _sqlalchemy_jobs, postgres  # noqa: F401
 from ._options import BY_PROVIDER, warn_of_ignored
 
 DRIVERS = ["", ".asyncpg", ".pg8000", ".psycopg", ".psycopg2", ".psycopg_async"]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import sql
 from ._host import T
+from ._implicit import Reads
 from .errors import StoreError
 
 if TYPE_CHECKING:
@@ -81,10 +82,22 @@ class Connection:
         self._begins_at_write = begins_at_write
         self._database = sql.open(link)
         self._transaction: sql.Transaction | None = None
+        self._reads: Reads | None = None
+
+    def _end_reads(self) -> None:
+        if self._reads:
+            self._reads.end()
+
+    def _keep_jobs(self) -> None:
+        if self._reads:
+            self._reads.keep_jobs()
 
     def _target(self, writes: bool) -> sql.Statements:
         if self._transaction is None and not self.autocommit and (writes or not self._begins_at_write):
             self._transaction = self._database.transaction(isolation=self.isolation)
+            self._reads = Reads(self.commit)
+        if writes:
+            self._end_reads()
         return self._transaction or self._database
 
     def begin(self) -> None:
@@ -98,16 +111,20 @@ class Connection:
         return self.cursor().execute(statement, params)
 
     def commit(self) -> None:
+        self._end_reads()
         transaction, self._transaction = self._transaction, None
         if transaction:
             _translated(transaction.commit)
 
     def rollback(self) -> None:
+        self._end_reads()
         transaction, self._transaction = self._transaction, None
         if transaction:
             transaction.rollback()
 
-    close = rollback
+    def close(self) -> None:
+        self._keep_jobs()
+        self.rollback()
 
     def __enter__(self) -> "Connection":
         self.begin()

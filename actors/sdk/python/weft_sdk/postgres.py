@@ -192,13 +192,17 @@ class Connection:
         return ", ".join(modes + ["READ ONLY"] * bool(self.read_only))
 
     def _prepare_statement(self) -> None:
-        if not self.autocommit:
-            self.begin()
+        if not self.autocommit and not self._session.is_in_transaction:
+            self._session.begin(self._modes())
+
+    def _keep_jobs(self) -> None:
+        self._session.keep_jobs()
 
     def begin(self) -> None:
         """Begins the transaction before its first statement, so that durable calls are part of it."""
         if not self._session.is_in_transaction:
             self._session.begin(self._modes())
+        self._session.end_reads()
 
     def cursor(self, name: str = "", *, row_factory: RowFactory | None = None, **options: object) -> Cursor:
         """A named cursor reads its whole result at once too."""
@@ -239,6 +243,7 @@ class Connection:
             self._session.run_all(split(undo if force_rollback else keep), [])
 
     def close(self) -> None:
+        self._keep_jobs()
         self.rollback()
         self.closed = True
 

@@ -24,7 +24,7 @@ from sqlalchemy.engine.default import DefaultDialect
 from sqlalchemy.pool import NullPool
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
-from . import _host, _postgres_values, config, dbapi
+from . import _host, _postgres_values, _sqlalchemy_jobs, config, dbapi  # noqa: F401
 
 _has_connected = False
 

@@ -77,7 +77,7 @@ test("modules and types give the values of Node.js", async () => {
 });
 
 test("formats without a locale need no polyfills", async () => {
-  assert.deepEqual(JSON.parse(await textOf("/node/locale")), ["1/1/1970, 12:00:00\u202fAM", "1,234.568"]);
+  assert.deepEqual(JSON.parse(await textOf("/node/locale")), ["1/1/1970, 12:00:00 AM", "1,234.568"]);
 });
 
 test("Drizzle gets the arrays and the JSON of its schema, also from 1,000 rows", async () => {

@@ -1,4 +1,4 @@
-//! The actor in Rust for the suite that all SDKs pass. `host/cli/tests/reports` has its twins in other languages.
+//! The actor in Rust for the suite that all SDKs pass. `host/cli/tests/reports` and `host/cli/tests/rules` have its twins in other languages.
 
 weft_sdk::bindings!({ path: "../reports-wit", world: "api-actor" });
 
@@ -40,6 +40,15 @@ async fn handle(mut request: Request<Body>) -> weft_sdk::Result<Response<&'stati
         }
         "/print" => eprintln!("{text}"),
         "/crash" => Err(format!("no card {text}"))?, // the request fails here
+        "/later" => {
+            let delay = Duration::from_millis(text.parse()?);
+            let work = async move {
+                weft_sdk::time::sleep(delay).await;
+                println!("fired after {text}");
+            };
+            weft_sdk::task::spawn(work).detach();
+        }
+        "/request" => weft_sdk::task::spawn(async move { http::get(text).send().await.is_ok() }).detach(),
         "/wait" => {
             // A host blames a server only for the time after the request was sent, which can be late on a busy machine.
             let sent = http::get(text).timeout(Duration::from_secs(2)).send().await;

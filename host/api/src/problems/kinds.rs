@@ -55,7 +55,7 @@ pub enum ProblemKind {
     Policy,
     /// The last run of a schedule has failed.
     Schedule,
-    /// Messages are dead, or were dropped.
+    /// Messages are dead or were dropped, or work after a response was cut.
     Messages,
     /// A job has been due for a long time.
     Jobs,

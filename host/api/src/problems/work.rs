@@ -25,6 +25,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
         .chain(schedules)
         .chain(dead.map(of_dead_message))
         .chain(of_dropped_events(evidence))
+        .chain(of_cut_work(evidence))
         .chain(of_late_jobs(evidence))
         .collect()
 }
@@ -40,6 +41,18 @@ fn of_dropped_events(evidence: &Evidence) -> impl Iterator<Item = LatticeProblem
             "raise the actor's `concurrency`, or use jobs or a provider on JetStream, which store what is waiting".to_owned(),
         ),
         ..LatticeProblem::in_app(ProblemKind::Messages, "dropped events of", actor)
+    })
+}
+
+fn of_cut_work(evidence: &Evidence) -> impl Iterator<Item = LatticeProblem> {
+    let hosts = evidence.diagnostics.hosts.iter();
+    let actors = BTreeSet::from_iter(hosts.flat_map(|facts| &facts.actors_with_cut_work));
+
+    actors.into_iter().map(|actor| LatticeProblem {
+        title: format!("Work of {} was cut", short(actor)),
+        reason: "in the last 15 minutes, an invocation has answered, and has then ended while its work was still running".to_owned(),
+        remedy: Some("look for the cause in the actor's log, and move work that must not be lost into a job".to_owned()),
+        ..LatticeProblem::in_app(ProblemKind::Messages, "cut work of", actor)
     })
 }
 

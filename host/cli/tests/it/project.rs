@@ -16,6 +16,7 @@ mod inputs;
 mod languages;
 mod providers;
 mod reports;
+mod rules;
 mod rust;
 mod rust_libraries;
 mod sdk;

@@ -103,9 +103,15 @@ impl Access {
                 actor,
                 interface,
                 target,
+                declared,
                 options,
                 ..
             } = link;
+            // A deploy restores a deleted link, and the actor then expects its data.
+            let target = declared
+                .as_ref()
+                .filter(|_| *target == LinkTarget::Removed)
+                .unwrap_or(target);
             [
                 Self::of(actor, interface, target),
                 Self::of_jobs(actor, interface, options.queue.as_ref()),

@@ -45,7 +45,7 @@ pub(super) async fn start_actors(
         let Some(original) = components.get(name).filter(has_start_up) else {
             continue;
         };
-        if actor.preinitialize {
+        if actor.preinitialize && original.description.has_initializer {
             start_ups.warnings.push(format!(
                 "each request runs the start-up of {name} again, because the actor sets `preinitialize`: remove that setting"
             ));

@@ -159,7 +159,7 @@ pub fn pack_static(
 
     for file in RuleFile::ALL {
         let shown = format!("{}/{}", source.trim_end_matches('/'), file.name());
-        packer.compile_rules(file, &shown, warnings)?;
+        packer.compile_rules(file, &shown)?;
     }
 
     files
@@ -216,12 +216,7 @@ fn joined<const N: usize>(parts: [&str; N]) -> String {
 
 impl Packer {
     /// Replaces a file of rules, which messages call `shown`, with its compiled form.
-    fn compile_rules(
-        &mut self,
-        file: RuleFile,
-        shown: &str,
-        warnings: &mut Vec<String>,
-    ) -> Result<(), String> {
+    fn compile_rules(&mut self, file: RuleFile, shown: &str) -> Result<(), String> {
         self.files.remove(file.stored_path());
         let Some(bytes) = self.files.remove(file.name()) else {
             return Ok(());
@@ -237,13 +232,12 @@ impl Packer {
         }
 
         let Compiled { text, problems } = file.compile(&text);
-        let named = problems.iter().take(NAMED_MAX);
-        warnings
-            .extend(named.map(|(line, reason)| format!("{shown}:{line}: this line has no effect: {reason}")));
-        if problems.len() > NAMED_MAX {
-            warnings.push(format!(
-                "{shown}: {} more lines have no effect",
-                problems.len() - NAMED_MAX
+        if !problems.is_empty() {
+            let named = problems.iter().take(NAMED_MAX);
+            let lines =
+                String::from_iter(named.map(|(line, reason)| format!("\n  {shown}:{line}: {reason}")));
+            return Err(format!(
+                "these lines would have no effect, so correct or remove them:{lines}"
             ));
         }
 

@@ -5,6 +5,8 @@
 //! writing into the actor's folder.
 
 mod randomness;
+pub(super) mod start_up;
+mod timers;
 
 use std::fs;
 use std::path::PathBuf;
@@ -80,7 +82,7 @@ pub(super) fn compile(job: &Job<'_>) -> Result<(), Failure> {
         &json!({ "Replace": overlay }).to_string(),
     )?;
     warn_about_servers(job);
-    check_random_values(job)?;
+    check_sources(job)?;
 
     let mut go = go_for_wasm();
     // Without the commit in the binary, equal sources give an equal component. The SDK reseeds the runtime through its internals.
@@ -238,7 +240,7 @@ fn in_package_main(exports: &str) -> String {
         .enumerate()
         .map(|(at, function)| match at {
             0 => function.to_owned(),
-            _ => function.replacen("{\n", "{\n\tdefer weftReportPanic()\n", 1),
+            _ => function.replacen("{\n", "{\n\tdefer weftEnd()\n", 1),
         });
     Vec::from_iter(reported).join("//go:wasmexport ")
 }
@@ -253,19 +255,48 @@ fn start_file(serves_http: bool, uses_slog: bool) -> String {
     if serves_http {
         code += &format!(
             "import weftWeb \"weft/web\"\n\n//go:wasmexport wasi:http/incoming-handler@{WASI}#handle\n\
-             func weftHandle(request, response int32) {{ defer weftReportPanic(); weftBegin(weftWeb.Respond)(request, response) }}\n"
+             func weftHandle(request, response int32) {{ defer weftEnd(); weftBegin(weftWeb.Respond)(request, response) }}\n"
         );
     }
-    code += "\nfunc weftReportPanic() {\n\tif value := recover(); value != nil {\n\t\tweftInvocation.Crash(value)\n\t}\n}\n";
-    code + "\nfunc init() { main() }\n\nfunc weftBegin[F any](function F) F {\n\tweftInvocation.Begin()\n\treturn function\n}\n"
+    code + r"
+func weftEnd() {
+	if value := recover(); value != nil {
+		weftInvocation.Crash(value)
+	}
+	weftInvocation.Finish()
 }
 
-fn check_random_values(job: &Job<'_>) -> Result<(), Failure> {
+func init() {
+	main()
+	weftInvocation.EndStartUp()
+}
+
+// The wrapper of the first export that is called runs the initialization.
+//
+//go:wasmexport weft-start
+func weftStart() {}
+
+func weftBegin[F any](function F) F {
+	weftInvocation.Begin()
+	return function
+}
+"
+}
+
+fn check_sources(job: &Job<'_>) -> Result<(), Failure> {
     let sources = job.sources(job.actor, &["go"]).into_iter().map(|file| {
         let text = fs::read_to_string(job.project.path(&file)).unwrap_or_default();
         (file.display().to_string(), text)
     });
     let sources = Vec::from_iter(sources.filter(|(name, _)| !name.ends_with("_test.go")));
+
+    if let Some(place) = timers::too_late(&sources) {
+        let text = format!(
+            "{place}: this timer would never fire, because an invocation waits only for the timers that are due within a minute: \
+             use a job with a delay, or a key with a TTL"
+        );
+        return Err(Failure::text(Exit::Input, text));
+    }
 
     randomness::at_start(&sources).map_or(Ok(()), |call| {
         let text = format!(

@@ -32,9 +32,10 @@ pub(super) struct Worlds {
 }
 
 impl Worlds {
-    pub(super) fn read(project: &Project, actor: &str) -> Result<Self, Failure> {
+    /// With `has_start_up`, the component also exports `weft-start`.
+    pub(super) fn read(project: &Project, actor: &str, has_start_up: bool) -> Result<Self, Failure> {
         let mut resolve = Resolve::new();
-        Self::read_into(&mut resolve, project, actor).map_err(|error| {
+        Self::read_into(&mut resolve, project, actor, has_start_up).map_err(|error| {
             let reason = resolve.render_error(&error);
             Failure::text(
                 Exit::Input,
@@ -44,7 +45,12 @@ impl Worlds {
     }
 
     /// Reads the worlds of `actor`, and takes `resolve` only on success, because an error is rendered with its sources.
-    fn read_into(resolve: &mut Resolve, project: &Project, actor: &str) -> anyhow::Result<Self> {
+    fn read_into(
+        resolve: &mut Resolve,
+        project: &Project,
+        actor: &str,
+        has_start_up: bool,
+    ) -> anyhow::Result<Self> {
         let world = format!("{actor}-actor");
         let package = crate::app::wit_limits::push(resolve, &project.path("wit"))?;
         let own = resolve.select_world(&[package], Some(&world))?;
@@ -62,7 +68,11 @@ impl Worlds {
 
         let mut exports = resolve.worlds[own].exports.keys();
         let serves_http = exports.any(|key| resolve.name_world_key(key) == format!("{HANDLER}@{WASI}"));
-        let text = Self::build_package(&resolve.packages[package].name.interface_id(&world), serves_http);
+        let text = Self::build_package(
+            &resolve.packages[package].name.interface_id(&world),
+            serves_http,
+            has_start_up,
+        );
         let package = resolve.push_str("the world of the SDK", &text)?;
 
         let sdk = resolve.select_world(&[package], Some("sdk"))?;
@@ -77,7 +87,7 @@ impl Worlds {
     }
 
     /// Returns the WIT of a package with the world `sdk`, and with the world `actor`, which also includes `own_world`.
-    fn build_package(own_world: &str, serves_http: bool) -> String {
+    fn build_package(own_world: &str, serves_http: bool, has_start_up: bool) -> String {
         let export = if serves_http {
             format!("export {HANDLER}@{WASI};")
         } else {
@@ -93,7 +103,14 @@ impl Worlds {
 
         // `%` escapes names that may be keywords.
         let name = own_world.replace(':', ":%").replace('/', "/%");
-        format!("package weft:build; world sdk {{ {sdk} }} world actor {{ include sdk; include %{name}; }}")
+        let start_up = if has_start_up {
+            "export weft-start: func();"
+        } else {
+            ""
+        };
+        format!(
+            "package weft:build; world sdk {{ {sdk} }} world actor {{ include sdk; include %{name}; {start_up} }}"
+        )
     }
 
     /// Generates the bindings of a world, under the name `actor`. Returns the paths and texts of the files.

@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use weft_compose::ActorRecord;
+use weft_engine::component::description::Description;
 use weft_engine::component::preinitialize::actor::Inputs;
+use weft_engine::component::start_up::StartUpExport;
 use weft_engine::digest::Digest;
 
 use super::files::Files;
@@ -22,6 +24,20 @@ pub(crate) struct Preinitialized {
     _files: Option<Files>,
 }
 
+/// Whether a variable of `actor` refers to a secret.
+pub(super) fn has_secret_variables(actor: &ActorRecord) -> bool {
+    actor
+        .env
+        .values()
+        .any(|text| weft_compose::secret::has_reference(text))
+}
+
+/// Whether `preinitialize` has an effect on a component. A start-up takes its place, and start functions must not see secret
+/// variables as unset.
+pub(super) fn is_initialized(component: &Description, has_secret_variables: bool) -> bool {
+    component.has_initializer || component.start_up() == StartUpExport::None && !has_secret_variables
+}
+
 impl Components {
     /// Returns `original` in the state after its initialization for `actor`. `files` is the digest of the actor's files.
     /// The initialization runs now, unless its result is cached.
@@ -34,13 +50,7 @@ impl Components {
         actor: &ActorRecord,
         files: Option<Digest>,
     ) -> Result<Arc<LazyComponent>, ArtifactError> {
-        // The initialization would see these variables as unset. Without it, each instance runs the start functions itself.
-        if !original.description.has_initializer
-            && actor
-                .env
-                .values()
-                .any(|text| weft_compose::secret::has_reference(text))
-        {
+        if !is_initialized(&original.description, has_secret_variables(actor)) {
             return Ok(original);
         }
 

@@ -22,6 +22,7 @@ use weft_observability::trace::step::traced_as;
 
 use super::files::UNPACKED;
 use super::lazy::LazyComponent;
+use super::preinitialized::{has_secret_variables, is_initialized};
 use super::{ArtifactError, Components};
 
 /// How long a fetch may take before it counts as failed. It continues, and a later preparation joins it.
@@ -46,6 +47,7 @@ pub struct Needs {
     pub files: Option<Digest>,
     /// The name of the machine code, which differs from `component` if the actor is preinitialized.
     code: Digest,
+    has_secret_variables: bool,
 }
 
 #[derive(Default)]
@@ -79,12 +81,19 @@ impl Components {
             component,
             files,
             code,
+            has_secret_variables: actor.preinitialize && has_secret_variables(actor),
         })
     }
 
     /// Whether an actor can be loaded and called without a fetch or a compilation.
     pub fn is_prepared(&self, needs: Needs) -> bool {
-        self.loader.has_code(needs.code) && self.has_artifacts(needs)
+        let runs_as_deployed = || {
+            let described = self.described(needs.component);
+            described.is_some_and(|component| !is_initialized(&component, needs.has_secret_variables))
+        };
+        let has_code =
+            self.loader.has_code(needs.code) || self.loader.has_code(needs.component) && runs_as_deployed();
+        has_code && self.has_artifacts(needs)
     }
 
     fn has_artifacts(&self, needs: Needs) -> bool {
@@ -210,7 +219,7 @@ impl Components {
 
             let prepared = async {
                 let (component, _) = self.of_actor(actor, needs.component, needs.files).await?;
-                if actor.preinitialize {
+                if component.preinitialized.is_some() {
                     Ok(component)
                 } else {
                     self.compiled(needs.component).await

@@ -178,6 +178,9 @@ impl Pipe {
                 return;
             }
             (state.end, state.trailers) = (Some(end), trailers);
+            if (self.side, end) == (Side::Response, End::Finished) {
+                self.call.note_finished_body();
+            }
             if let Some(why) = self.why_broken(&state) {
                 self.call.causes.set_broken_body(Some(why));
             }

@@ -1,6 +1,9 @@
 //! Replaces the functions of WASI whose results depend on timing, so that a [tape](crate::tape) can record and repeat them.
+//!
+//! These functions also notice when a guest waits for nothing but timers [after its response](crate::invocation::after_response).
 
-use std::time::Duration;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use wasmtime::component::{Accessor, Linker, Resource, ResourceTable};
@@ -17,6 +20,20 @@ use crate::tape::Tape;
 
 type Pollable = Resource<DynPollable>;
 
+/// A timer of WASI 0.2. wasmtime's own timer does not tell when it is due.
+struct Timer {
+    due: Instant,
+    /// The number of its pollable in the instance's table.
+    pollable: u32,
+}
+
+#[wasmtime_wasi::async_trait]
+impl wasmtime_wasi::p2::Pollable for Timer {
+    async fn ready(&mut self) {
+        tokio::time::sleep_until(self.due.into()).await;
+    }
+}
+
 /// The versions in this module are the versions that wasmtime links.
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     let mut clock = linker.instance("wasi:clocks/monotonic-clock@0.2.12")?;
@@ -32,6 +49,9 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
     )?;
     let mut polling = linker.instance("wasi:io/poll@0.2.12")?;
     polling.func_wrap_async("poll", |context, (all,)| Box::new(poll_list(context, all)))?;
+    polling.func_wrap_async("[method]pollable.block", |context, (one,)| {
+        Box::new(block(context, one))
+    })?;
     polling.func_wrap_async("[method]pollable.ready", |context, (one,)| {
         Box::new(is_ready(context, one))
     })?;
@@ -59,10 +79,46 @@ fn subscribe(mut context: Context<'_>, nanos: u64) -> wasmtime::Result<(Pollable
         .call()
         .active_tape()
         .inspect(|tape| tape.set_timer(nanos));
-    Ok((monotonic_clock::Host::subscribe_duration(
-        &mut context.data_mut().clocks(),
-        nanos,
-    )?,))
+
+    let due = Instant::now().checked_add(Duration::from_nanos(nanos));
+    let Some(due) = due.filter(|_| nanos > 0) else {
+        let mut clocks = context.data_mut().clocks();
+        return Ok((monotonic_clock::Host::subscribe_duration(&mut clocks, nanos)?,));
+    };
+
+    let table = context.data_mut().table();
+    let timer = table.push(Timer { due, pollable: 0 })?;
+    let borrowed = Resource::<Timer>::new_borrow(timer.rep());
+    let pollable = wasmtime_wasi::p2::subscribe(table, timer)?;
+    table.get_mut(&borrowed)?.pollable = pollable.rep();
+    Ok((pollable,))
+}
+
+/// Returns when the first of `all` is due, if the guest has responded and all of them are timers that are not due yet.
+#[inline]
+fn end_of_mere_wait(context: &mut Context<'_>, all: &[Pollable]) -> Option<Instant> {
+    let state = context.data_mut();
+    if !state.call().has_responded() || state.call().actor.is_replayed {
+        return None;
+    }
+
+    let timers = state
+        .resources()
+        .filter_map(|entry| entry.downcast_ref::<Timer>());
+    let timers = HashMap::<_, _>::from_iter(timers.map(|timer| (timer.pollable, timer.due)));
+    let dues = Option::<Vec<_>>::from_iter(all.iter().map(|one| timers.get(&one.rep())))?;
+    dues.into_iter()
+        .min()
+        .copied()
+        .filter(|due| *due > Instant::now())
+}
+
+async fn block(mut context: Context<'_>, one: Pollable) -> wasmtime::Result<()> {
+    if let Some(due) = end_of_mere_wait(&mut context, std::slice::from_ref(&one)) {
+        let call = context.data().call().clone();
+        Box::pin(call.wait_without_slot(due)).await?;
+    }
+    poll::HostPollable::block(context.data_mut().table(), one).await
 }
 
 async fn wait_for(accessor: &Accessor<InstanceState>, nanos: u64) -> wasmtime::Result<()> {
@@ -80,6 +136,11 @@ async fn wait_for(accessor: &Accessor<InstanceState>, nanos: u64) -> wasmtime::R
 }
 
 async fn poll_list(mut context: Context<'_>, all: Vec<Pollable>) -> wasmtime::Result<(Vec<u32>,)> {
+    if let Some(due) = end_of_mere_wait(&mut context, &all) {
+        let call = context.data().call().clone();
+        Box::pin(call.wait_without_slot(due)).await?;
+    }
+
     let tape = context.data().call().active_tape().cloned();
     let len = all.len();
     let table = context.data_mut().table();

@@ -5,6 +5,7 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tracing::Level;
+use weft_observability::metrics::DroppedWork;
 
 use super::reported_telemetry::{MetricReport, SpanReport};
 use super::{Invocation, LogLine};
@@ -28,6 +29,15 @@ struct Report {
     metric: Option<MetricReport>,
     #[serde(rename = "start-up")]
     start_up: Option<StartUpReport>,
+    dropped: Option<Dropped>,
+}
+
+/// The work that an SDK leaves when it ends an invocation.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Dropped {
+    Timer,
+    Task,
 }
 
 #[derive(Deserialize)]
@@ -39,6 +49,9 @@ struct StartUpReport {
     shares_random_values: bool,
     /// Whether the invocation itself runs the start-up from now on.
     is_running: Option<bool>,
+    /// How many of the secure random bytes have only seeded generators that each invocation seeds again.
+    #[serde(default)]
+    seed_bytes: u64,
 }
 
 #[derive(Deserialize)]
@@ -90,7 +103,8 @@ impl Invocation {
             || report.route.is_some()
             || report.span.is_some()
             || report.metric.is_some()
-            || report.start_up.is_some();
+            || report.start_up.is_some()
+            || report.dropped.is_some();
 
         if let Some(start_up) = &report.start_up {
             start_up
@@ -106,6 +120,15 @@ impl Invocation {
             if start_up.shares_random_values {
                 self.start_up.share_random_values();
             }
+            self.start_up.note_seed(start_up.seed_bytes);
+        }
+
+        match report.dropped {
+            Some(Dropped::Timer) => {
+                self.drop_work(DroppedWork::Timer, "its invocation ends before it is due")
+            }
+            Some(Dropped::Task) => self.drop_work(DroppedWork::Cut, "its invocation ends before it"),
+            None => {}
         }
 
         if let Some(route) = &report.route {

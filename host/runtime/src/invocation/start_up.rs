@@ -144,6 +144,11 @@ impl StartUp {
         });
     }
 
+    /// Notes that `len` of the secure random bytes have only seeded generators that each invocation seeds again.
+    pub(crate) fn note_seed(&self, len: u64) {
+        self.while_running(|notes| notes.random_len = notes.random_len.saturating_sub(len));
+    }
+
     /// Notes that all invocations may see the single random values that the start-up takes.
     pub(crate) fn share_random_values(&self) {
         self.while_running(|notes| notes.shares_random_values = true);

@@ -10,18 +10,16 @@ use crate::metrics::http_series::{HttpKey, NO_STATUS};
 use crate::metrics::instrument::{Counter, Histogram};
 use crate::metrics::latency::{Latencies, Latency};
 use crate::metrics::operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
-use crate::metrics::outcome::{CallResult, DiscardReason, MessageOutcome, Outcome, ShedReason};
+use crate::metrics::outcome::{CallResult, DiscardReason, DroppedWork, MessageOutcome, Outcome, ShedReason};
 use crate::metrics::snapshot::{Attributes, Family, Point, PointValue, Value};
 
 impl ActorMetrics {
     /// The points of `counts`, which has a counter for each [`DiscardReason`]. Counters that are 0 have no point.
-    fn reason_points(&self, counts: &[Counter]) -> Vec<Point> {
-        let counts = DiscardReason::ALL
-            .into_iter()
-            .zip(counts.iter().map(Counter::value));
-        let point = |(reason, count): (DiscardReason, u64)| {
+    fn reason_points(&self, reasons: &[&'static str], counts: &[Counter]) -> Vec<Point> {
+        let counts = reasons.iter().copied().zip(counts.iter().map(Counter::value));
+        let point = |(reason, count): (&'static str, u64)| {
             self.point(
-                vec![(WEFT_REASON, Value::Static(reason.as_str()))],
+                vec![(WEFT_REASON, Value::Static(reason))],
                 PointValue::Number(count),
             )
         };
@@ -315,10 +313,16 @@ pub(in crate::metrics) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> 
             restored => vec![actor.point(vec![], PointValue::Number(restored))],
         }),
         family(&INSTANCE_DISCARDED, &|actor| {
-            actor.reason_points(&actor.discarded)
+            actor.reason_points(&DiscardReason::ALL.map(DiscardReason::as_str), &actor.discarded)
         }),
         family(&INSTANCE_REUSE_REFUSED, &|actor| {
-            actor.reason_points(&actor.reuse_refused)
+            actor.reason_points(
+                &DiscardReason::ALL.map(DiscardReason::as_str),
+                &actor.reuse_refused,
+            )
+        }),
+        family(&DROPPED_WORK, &|actor| {
+            actor.reason_points(&DroppedWork::ALL.map(DroppedWork::as_str), &actor.dropped_work)
         }),
         family(&CAPABILITY_IO, &|actor| {
             let moved = ObjectBytes::ALL.into_iter().zip(&actor.object_bytes);

@@ -26,15 +26,18 @@ func Send(json string) {
 // hostWithRoutes is the result of check-write by which a host says that it reads reports of routes.
 const hostWithRoutes = 65539
 
-// Route reports the route that has matched a request, unless the host would only log the report.
-func Route(route string) {
+// SendToWeft writes a report that has no message, unless the host would only log it.
+func SendToWeft(json string) {
 	stream := stderr.GetStderr()
 	room := stream.CheckWrite()
 	stream.Drop()
 	if !room.IsErr() && room.Ok() == hostWithRoutes {
-		Send(`{"route":` + Quote(route) + `}`)
+		Send(json)
 	}
 }
+
+// Route reports the route that has matched a request.
+func Route(route string) { SendToWeft(`{"route":` + Quote(route) + `}`) }
 
 // Quote returns text as a string of JSON. The package encoding/json would make every component larger.
 func Quote(text string) string {

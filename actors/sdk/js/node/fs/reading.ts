@@ -4,7 +4,7 @@ import { hooks } from "../../runtime/hooks.ts";
 import { list, read } from "../../src/files.ts";
 import { statOf } from "../../src/files/descriptors.ts";
 import { type Buffer, bufferOf } from "../buffer.ts";
-import { warnOfIgnored } from "../options.ts";
+import { refuse, warnOfIgnored } from "../options.ts";
 
 type Path = string | URL;
 type Options = { encoding?: string | null; withFileTypes?: boolean; recursive?: boolean; throwIfNoEntry?: boolean };
@@ -67,7 +67,7 @@ export function find(given: Path): Stats | undefined {
 const existing = (path: Path, syscall: string): Stats => find(path) ?? fail("ENOENT", syscall, path);
 
 function stat(path: Path, options?: Options): Stats | undefined {
-  warnOfIgnored("node:fs", options, "bigint", "its results have only numbers");
+  refuse("node:fs", options, "bigint", "its results have only numbers");
   return options?.throwIfNoEntry === false ? find(path) : existing(path, "stat");
 }
 

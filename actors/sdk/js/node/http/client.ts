@@ -5,7 +5,7 @@ import { urlToHttpOptions } from "node:url";
 import { background } from "../../runtime/wasi/loop.ts";
 import { fetchThrough } from "../../runtime/web/fetch.ts";
 import { Buffer } from "../buffer.ts";
-import { warnOfConnection, warnOfIgnored } from "../options.ts";
+import { checkConnection, warnOfIgnored } from "../options.ts";
 import { IncomingMessage } from "./incoming.ts";
 import { type Body, type HeaderValue, OutgoingMessage, coded } from "./outgoing.ts";
 
@@ -48,7 +48,7 @@ export class ClientRequest extends OutgoingMessage {
         `Weft's node:http does not support the option ${refused}, because the host opens the connections`,
       );
     for (const given of [options, Object(agent).options]) {
-      warnOfConnection("node:http", given);
+      checkConnection("node:http", given);
       warnOfIgnored("node:http", given, IGNORED, "the host opens the connections");
     }
 

@@ -5,16 +5,14 @@ import { served } from "../../runtime/handler.ts";
 import { hooks } from "../../runtime/hooks.ts";
 import { withoutWrites } from "../../runtime/start-up.ts";
 import { targetOf } from "../../runtime/wasi/common.ts";
-import { nextForegroundTimer, whenQuiet } from "../../runtime/wasi/loop.ts";
+import { WORK_MS_MAX, whenQuiet } from "../../runtime/wasi/loop.ts";
 import { STATE } from "../../runtime/web/idl.ts";
 import { type Request as OwnRequest, incomingContent } from "../../runtime/web/request.ts";
 import { Response as Own, forbidsBody } from "../../runtime/web/response.ts";
-import { warnOfIgnored } from "../options.ts";
+import { refuse, warnOfIgnored } from "../options.ts";
 import { IncomingMessage, Socket } from "./incoming.ts";
 import { type Body, type HeaderValue, OutgoingMessage, coded } from "./outgoing.ts";
 
-/** A handler on Node.js may go on after its response, so the invocation waits for the timers that are due within this time. */
-const AFTER_RESPONSE_MS = 30_000;
 /** A request that repeats the start-up waits for its timers that are due within this time. */
 const SETTLING_MS = 10;
 const FIRST_FREE_PORT = 49_152;
@@ -99,7 +97,8 @@ export class Server extends EventEmitter {
 
   constructor(...args: unknown[]) {
     super();
-    warnOfIgnored("node:http", args[0], `${LIMITS} insecureHTTPParser IncomingMessage ServerResponse`, BY_HOST);
+    refuse("node:http", args[0], "IncomingMessage ServerResponse", "it always creates its own messages");
+    warnOfIgnored("node:http", args[0], `${LIMITS} insecureHTTPParser`, BY_HOST);
 
     const listener = args.at(-1);
     if (typeof listener === "function") this.on("request", listener as () => void);
@@ -182,7 +181,7 @@ function onlyPort(): number {
   return ports[0];
 }
 
-const untilListening = (): Promise<void> => Promise.race([firstListener.promise, whenQuiet(AFTER_RESPONSE_MS)]);
+const untilListening = (): Promise<void> => Promise.race([firstListener.promise, whenQuiet(WORK_MS_MAX)]);
 
 /** Many apps connect to their database after `listen`, and on Node.js that is long done when a request arrives. */
 async function settle(): Promise<void> {
@@ -213,9 +212,8 @@ export async function respond(request: Request, port?: number): Promise<Response
         reject(new Error("the response was destroyed before its end"));
         message.destroy();
       } else if (message.readableFlowing === null) message.resume();
-      await whenQuiet(AFTER_RESPONSE_MS);
-      if (nextForegroundTimer())
-        console.warn("a timer will not fire, because the invocation ends before it is due: use a job with a delay");
+      // The listeners of both streams may still start work.
+      await whenQuiet(0);
     });
     // The callbacks of `nextTick` then run before the handler's promise jobs, as on Node.js.
     process.nextTick(() => {

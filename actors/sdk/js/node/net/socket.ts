@@ -4,7 +4,7 @@ import { hooks } from "../../runtime/hooks.ts";
 import { tooEarly } from "../../runtime/stack.ts";
 import { addTimer, background, defer, removeTimer } from "../../runtime/wasi/loop.ts";
 import { bufferOf } from "../buffer.ts";
-import { warnOfConnection } from "../options.ts";
+import { checkConnection } from "../options.ts";
 import { Channel, textOf } from "./channel.ts";
 
 /** After its response, an invocation waits this long for the answer to a write. */
@@ -75,7 +75,7 @@ export class Socket extends Duplex {
     const channel = (this._channel ??= new Channel());
     this.connecting = true;
     if (options.timeout) this.setTimeout(options.timeout);
-    warnOfConnection("node:net", options);
+    checkConnection("node:net", options);
 
     const succeed = (events: string[]) => {
       if (this.destroyed) return;

@@ -1,8 +1,30 @@
 // Connects the polyfills of Intl, which tools/intl.js has imported before this file.
 import { define } from "../../runtime/hooks.ts";
+import "../locale-of-arrays.ts";
 
 type Locales = Intl.LocalesArgument;
 type Format = { new (locales?: Locales, options?: object): object };
+
+/** The locales have a narrow space before `AM` and `PM`, where Node.js and browsers write an ordinary space. */
+const spaced = (text: string): string => text.replaceAll("\u202f", " ");
+
+function useOrdinarySpaces(dates: object): void {
+  const format = Object.getOwnPropertyDescriptor(dates, "format")?.get;
+  Object.defineProperty(dates, "format", {
+    get() {
+      const bound = format?.call(this);
+      return (date?: Date) => spaced(bound(date));
+    },
+  });
+
+  for (const name of ["formatRange", "formatRangeToParts", "formatToParts"]) {
+    const method = Reflect.get(dates, name);
+    define(dates, name, function (this: unknown, ...args: unknown[]) {
+      const result: string | { value: string }[] = method.apply(this, args);
+      return typeof result === "string" ? spaced(result) : result.map((one) => ({ ...one, value: spaced(one.value) }));
+    });
+  }
+}
 
 /**
  * The polyfills would silently use another locale in place of one that the build has not included. This function makes
@@ -22,6 +44,7 @@ export function requireLocales(included: Record<string, string>): void {
     );
   }
   const formats = Intl as unknown as Record<string, Format | undefined>;
+  if (formats.DateTimeFormat) useOrdinarySpaces(formats.DateTimeFormat.prototype);
   for (const name of ["DateTimeFormat", "ListFormat", "NumberFormat", "PluralRules", "RelativeTimeFormat"]) {
     const format = formats[name];
     if (!format) continue;
@@ -43,7 +66,8 @@ export function requireLocales(included: Record<string, string>): void {
     const method = Reflect.get(owner, name);
     define(owner, name, function (this: unknown, locales: Locales, options?: object) {
       if (typeof this === "bigint") return new Intl.NumberFormat(locales, options).format(this);
-      return method.call(this, checked(locales), options);
+      const text = method.call(this, checked(locales), options);
+      return owner === Date.prototype ? spaced(text) : text;
     });
   }
 }

@@ -5,6 +5,7 @@
 // have no other tasks, because they would not run meanwhile.
 import { hooks } from "../hooks.ts";
 import { free, place, placed, wasi, wordAt } from "./core.ts";
+import { sendDropped } from "./reports.ts";
 
 type Task = () => void;
 
@@ -40,11 +41,30 @@ export function whenQuiet(limitMs: number): Promise<void> {
   return new Promise((resolve) => quietWaits.push({ until: now() + limitMs, resolve }));
 }
 
+/** An invocation waits for the timers that are due within this time after its handler has ended. */
+export const WORK_MS_MAX = 60_000;
+
+const hasForegroundWaits = (): boolean => waiting.size > 0 && waiting.keys().some((one) => !backgroundWaits.has(one));
+
+/** Whether a timer or a request is pending, apart from those in the background. */
+export const hasWork = (): boolean => (timers.length > 0 && Boolean(nextForegroundTimer())) || hasForegroundWaits();
+
+/** Waits for the work that a handler has left, and reports a timer that is due too late. */
+export async function finishWork(): Promise<void> {
+  await whenQuiet(WORK_MS_MAX);
+  if (nextForegroundTimer()) sendDropped();
+}
+
+/** Ends the call of an export other than the HTTP handler, after its work. */
+async function finishCall(): Promise<void> {
+  await finishWork();
+  reactions.hasEnded = hooks.isReused = true;
+}
+
 /** Ends only the shortest wait, because its code may start new work. */
 function checkQuiet(): void {
   const [first, ...others] = quietWaits.sort((a, b) => a.until - b.until);
-  const isWaiting = waiting.size > 0 && [...waiting.keys()].some((pollable) => !backgroundWaits.has(pollable));
-  if (isWaiting || (nextForegroundTimer()?.due ?? Infinity) <= first.until) return;
+  if (hasForegroundWaits() || (nextForegroundTimer()?.due ?? Infinity) <= first.until) return;
   quietWaits = others;
   ready.push(first.resolve);
 }
@@ -169,7 +189,7 @@ function turn(): void {
       if (ready.length === 0 && quietWaits.length > 0) checkQuiet();
       if (ready.length === 0 && !reactions.toWait?.()) {
         if (isIdle()) reactions.toIdleness?.();
-        else poll();
+        else if (!reactions.hasEnded) poll();
       }
       ready.shift()?.();
     }
@@ -189,4 +209,4 @@ function reset(): void {
   reactions.hasEnded = false;
 }
 
-hooks.loop = { waitFor, defer, reset };
+hooks.loop = { waitFor, defer, reset, isIdle, finishCall };

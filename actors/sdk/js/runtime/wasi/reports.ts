@@ -10,6 +10,7 @@ export interface Report {
   message?: string;
   fields?: unknown;
   exception?: { type: string; message: string; place?: string; uncaught: boolean };
+  dropped?: "timer";
   "start-up"?: { repeat?: string; "shares-random-values"?: boolean; "is-running"?: boolean };
 }
 
@@ -46,6 +47,9 @@ export function sendRoute(line: string): void {
   free(room);
   wasi.drop$outputStream(stream);
 }
+
+/** Reports that the invocation ends before one of its timers is due. */
+export const sendDropped = (): void => send({ dropped: "timer" });
 
 /** Writes one report. A failure to write the log can be reported nowhere. */
 export function send(report: Report): void {

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use weft_servers::{Nats, Postgres};
 
 use crate::support::apps::component;
@@ -300,4 +303,60 @@ async fn advice_is_printed_once() {
 
     assert_has(&warnings("version=1").await, "`compress` has no effect");
     assert_eq!(warnings("version=2").await, "");
+}
+
+#[tokio::test]
+async fn password_that_cannot_be_sealed_is_refused() {
+    let host = Weft::app(&app("", ""), &[]);
+    for setting in ["config: { api-key: sesame }", "args: ['postgres://a:sesame@db']"] {
+        let refused = host.cli_fails(2, &["deploy", &app(setting, "").arg()]).await;
+        assert_has(&refused, "pass that value with `secrets` or `env`");
+    }
+}
+
+/// Relays to `nats` on loopback, but greets each client like a server that listens on all addresses.
+async fn as_if_on_the_network(nats: u16, listener: TcpListener) {
+    let mut relays = JoinSet::new();
+    while let Ok((mut client, _)) = listener.accept().await {
+        relays.spawn(async move {
+            let mut server = BufReader::new(TcpStream::connect(("127.0.0.1", nats)).await?);
+            let mut greeting = String::new();
+            server.read_line(&mut greeting).await?;
+
+            let greeting = greeting.replace(r#""host":"127.0.0.1""#, r#""host":"0.0.0.0""#);
+            client.write_all(greeting.as_bytes()).await?;
+            tokio::io::copy_bidirectional(&mut client, &mut server).await
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn host_joins_open_nats_on_the_network_only_with_the_flag() {
+    let nats = Nats::start("");
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("nats://{}", listener.local_addr().unwrap());
+    let mut relay = JoinSet::new();
+    relay.spawn(as_if_on_the_network(nats.port(), listener));
+
+    let data = tempfile::tempdir().unwrap();
+    let folder = data.path().to_str().unwrap();
+    let refused = weft(&[
+        "host",
+        "--nats",
+        &url,
+        "--name",
+        "a",
+        "--data",
+        folder,
+        "--http",
+        "127.0.0.1:0",
+    ]);
+    assert!(!refused.status.success());
+    assert_has(
+        &String::from_utf8_lossy(&refused.stderr),
+        "--allow-nats-without-login",
+    );
+
+    let host = Weft::host(&url, "a", &["--allow-nats-without-login"], data.into());
+    assert_eq!(host.get("/").await.status, 404);
 }

@@ -178,6 +178,36 @@ async fn empty_store_may_be_left_and_a_refused_manifest_lets_the_stored_revision
 }
 
 #[tokio::test]
+async fn deleted_link_does_not_return_with_an_empty_store() {
+    let shape = Shape {
+        actor: "web",
+        provider: "one",
+        backend: "redb",
+        link: "",
+        version: 1,
+    };
+    let host = Weft::app(&AppFile::new(&shape.text()), &[]);
+    host.send("PUT", "/default/key", "kept").await;
+    host.cli(&["link", "delete", "shop/web", "wasi:keyvalue"]).await;
+
+    let renamed = AppFile::new(
+        &Shape {
+            provider: "two",
+            ..shape
+        }
+        .text(),
+    );
+    assert_has(&host.cli_fails(3, &["deploy", &renamed.arg()]).await, REFUSAL);
+
+    host.cli(&[
+        "deploy",
+        &AppFile::new(&Shape { version: 2, ..shape }.text()).arg(),
+    ])
+    .await;
+    assert_eq!(host.get("/default/key").await.text(), "kept");
+}
+
+#[tokio::test]
 async fn dead_server_is_left_only_on_request_but_its_password_may_change() {
     let mut server = Postgres::start();
     let on = |url: &str| {

@@ -56,3 +56,42 @@ async fn uuids_enums_and_intervals_are_found_after_a_copy_to_postgres() {
         server.run("SELECT concat_ws(' ', pg_typeof(id), pg_typeof(size), pg_typeof(transit)) FROM parcels");
     assert!(types.contains("uuid size interval"), "{types}");
 }
+
+#[tokio::test]
+#[ignore = "compiles an interpreter: `cargo xtask soak --only sdk` runs it"]
+async fn job_after_a_read_is_kept_unless_its_session_writes_or_fails() {
+    let project = Folder::empty();
+    project.run(&format!(
+        "weft new . --lang python --with sql; echo SQLAlchemy psycopg2-binary | xargs -n1 >requirements.txt
+        cp '{}/tests/sqlalchemy/jobs.py' api/app.py
+        mkdir -p wit/deps; echo 'package test:jobs; interface later {{ run: func(name: string); }}' >wit/deps/jobs.wit
+        sed -i 's|^world .* {{|& import test:jobs/later; export test:jobs/later;|' wit/api.wit
+        sed -i 's|^    links:|&\\n      test:jobs/later: {{ actor: api, queue: db }}|' app.yaml; weft build",
+        env!("CARGO_MANIFEST_DIR")
+    ));
+
+    let server = Postgres::start();
+    server.run("CREATE TABLE sent (name text)");
+    let app = AppFile::new(&format!(
+        "{{ apiVersion: weft/v1, name: post, routes: [{{ actor: api }}], providers: {{ db: {{ capability: sql, backend: {} }} }},
+           actors: {{ api: {{ component: {:?}, links: {{ weft:sql: {{ provider: db }}, test:jobs/later: {{ actor: api, queue: db }} }} }} }} }}",
+        postgres(&server),
+        project.0.path().join("build/api.wasm")
+    ));
+    let weft = Weft::app(&app, &[]);
+    for ending in ["write", "rollback", "exception", "close", "open"] {
+        for driver in ["psycopg2", "weft"] {
+            let reply = weft.get(&format!("/{driver}/{ending}")).await;
+            assert_eq!(reply.status, 200, "{}", weft.log());
+        }
+    }
+
+    // Jobs run in the order in which they were stored, so no earlier job can be missing from this list.
+    let sent = || server.run("SELECT '<' || string_agg(name, ' ' ORDER BY name) || '>' FROM sent");
+    eventually("the last jobs have run", async || {
+        sent().matches("/open").count() == 2
+    })
+    .await;
+    let expected = "</psycopg2/close /psycopg2/open /weft/close /weft/open>";
+    eventually("only the kept jobs have run", async || sent().contains(expected)).await;
+}

@@ -1,4 +1,4 @@
-//! Finds the random values that an actor in Go takes before its first request. With `preinitialize`, all requests would share them.
+//! Finds the random values that an actor in Go takes before its first request. All requests would share them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;

@@ -182,17 +182,14 @@ async fn rules_of_a_site_apply_to_its_files_however_they_were_saved() {
     let app = site(
         "{ files: dist, path: /docs, fallback: index.html }, { path: /, redirect: /docs/, exact: true }",
     );
-    let headers = "/*\n  X-Frame-Options: DENY\n  Content-Length: 1\n/game.wasm.gz\n  Content-Encoding: gzip\n  Content-Type: application/wasm\n\
+    let headers = "/*\n  X-Frame-Options: DENY\n/game.wasm.gz\n  Content-Encoding: gzip\n  Content-Type: application/wasm\n\
                    /lib/*\n  Cache-Control: max-age=600, immutable\n";
     let windows = format!("\u{feff}{}", headers.replace('\n', "\r\n"));
     app.beside(
         "dist/_headers",
         Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes)),
     );
-    app.beside(
-        "dist/_redirects",
-        "/old/* /new/:splat 301\n/* /index.html 200\n/docs/a /b",
-    );
+    app.beside("dist/_redirects", "/old/* /new/:splat 301\n\n/docs/a /b");
     for name in [
         "game.wasm.gz",
         "lib/a.txt",
@@ -205,8 +202,6 @@ async fn rules_of_a_site_apply_to_its_files_however_they_were_saved() {
     let weft = Weft::up(&[], &[], &[], tempfile::tempdir().unwrap().into());
     let warnings = deploy(&weft, &app).await;
     for part in [
-        "dist/_headers:3: ",
-        "dist/_redirects:2: ",
         "_redirects:3: this rule applies to /docs/docs/a",
         "dot: .weft, tags/.net",
     ] {
@@ -232,6 +227,16 @@ async fn rules_of_a_site_apply_to_its_files_however_they_were_saved() {
     ] {
         let reply = weft.get(path).await;
         assert_eq!((reply.status, reply.header(name)), (status, value), "{path}");
+    }
+    for (file, text) in [
+        ("dist/_redirects", "\n/* /index.html 200"),
+        ("dist/_headers", "/*\n  Content-Length: 1"),
+    ] {
+        app.beside(file, text);
+        assert_has(
+            &weft.cli_fails(2, &["deploy", &app.arg()]).await,
+            &format!("{file}:2: "),
+        );
     }
 }
 

@@ -1,0 +1,46 @@
+// Finds the timers that are certain to be due after their invocation has ended.
+import { above, isFunction, keyOf } from "./syntax.js";
+
+/** @typedef {import("./syntax.js").Node} Node */
+/** @typedef {import("./syntax.js").Program} Program */
+
+/** An invocation waits for the timers that are due within this time. */
+const WAIT_MS_MAX = 60_000;
+/** Constants can refer to constants, up to this depth. */
+const DEPTH_MAX = 12;
+
+/** @type {Record<string, (left: number, right: number) => number>} */
+const OPERATORS = { "*": (a, b) => a * b, "/": (a, b) => a / b, "+": (a, b) => a + b, "-": (a, b) => a - b };
+
+/**
+ * The value of a constant expression, or else `NaN`.
+ * @type {(program: Program, node: Node, depth?: number) => number}
+ */
+function numberOf(program, node, depth = 0) {
+  const inner = (/** @type {Node} */ part) => numberOf(program, part, depth + 1);
+  if (!node || depth > DEPTH_MAX) return NaN;
+  if (node.type === "BinaryExpression") return OPERATORS[node.operator]?.(inner(node.left), inner(node.right)) ?? NaN;
+
+  if (node.type === "Identifier") {
+    const variable = program.variableOf(node);
+    return variable?.sources.length === 1 ? inner(variable.id.parent.init) : NaN;
+  }
+  if (node.type === "MemberExpression") {
+    const { properties = [] } = program.valueOf(node.object) ?? {};
+    return inner(properties.find((/** @type {Node} */ one) => keyOf(one) === keyOf(node))?.value);
+  }
+  return typeof node.value === "number" ? node.value : NaN;
+}
+
+/**
+ * Whether `node` sets a late timer and discards its handle. A timer that settles a promise is awaited instead.
+ * @type {(program: Program, node: Node) => boolean}
+ */
+export function isLateTimer(program, node) {
+  if (node.type !== "CallExpression" || (node.callee.name ?? keyOf(node.callee)) !== "setTimeout") return false;
+  if (node.callee.object && program.valueOf(node.callee.object) !== program.root) return false;
+
+  const isDiscarded = node.parent.type === "ExpressionStatement" || node.parent.operator === "void";
+  const isAwaited = above(node, isFunction)?.parent.callee?.name === "Promise";
+  return isDiscarded && !isAwaited && numberOf(program, node.arguments[1]) > WAIT_MS_MAX;
+}

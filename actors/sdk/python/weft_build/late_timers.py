@@ -1,0 +1,47 @@
+"""Finds the timers that are certain to be due after their invocation has ended."""
+
+import ast
+import math
+import operator
+from typing import Any
+
+from .syntax import Program, name_of
+
+# An invocation waits for the timers that are due within this time.
+WAIT_S_MAX = 60
+# Constants can refer to constants, up to this depth.
+DEPTH_MAX = 12
+OPERATORS = {ast.Mult: operator.mul, ast.Add: operator.add, ast.Sub: operator.sub}
+
+
+def _number_of(program: Program, node: ast.AST | None, depth: int = 0) -> float:
+    """The value of a constant expression, or else NaN."""
+    match node if depth <= DEPTH_MAX else None:
+        case ast.Constant(value=int(value) | float(value)):
+            return float(min(value, 1e30))
+        case ast.BinOp(left=left, op=sign, right=right) if type(sign) in OPERATORS:
+            return float(OPERATORS[type(sign)](*(_number_of(program, part, depth + 1) for part in (left, right))))
+        case (ast.Name() | ast.Attribute()) as name if len(bindings := program.bindings_of(name)) == 1:
+            statement = program.parents.get(bindings[0])
+            if isinstance(statement, ast.Assign | ast.AnnAssign):
+                return _number_of(program, statement.value, depth + 1)
+    return math.nan
+
+
+def _is_late(program: Program, node: ast.AST, function: str) -> bool:
+    if not isinstance(node, ast.Call) or name_of(node.func) != function or not node.args:
+        return False
+    return _number_of(program, node.args[0]) > WAIT_S_MAX
+
+
+def is_late_timer(program: Program, node: ast.AST) -> bool:
+    """Whether the statement `node` sets a late timer or starts a task that pauses as long, and discards the handle."""
+    match node:
+        case ast.Expr(value=ast.Call(func=starter, args=[ast.Call(func=task)])) if name_of(starter) == "create_task":
+            function = program.value_of(task)
+            steps: list[Any] = function.body if isinstance(function, ast.AsyncFunctionDef) else []
+            awaited = [step.value.value for step in steps if isinstance(getattr(step, "value", None), ast.Await)]
+            return any(_is_late(program, one, "sleep") for one in awaited)
+        case ast.Expr(value=call):
+            return _is_late(program, call, "call_later")
+    return False

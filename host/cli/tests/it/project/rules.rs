@@ -1,0 +1,216 @@
+//! One table of tests for the rules that all SDKs share: settings, randomness, the start-up, and work after the response.
+//!
+//! `tests/rules` has an actor with the same behaviour in each language. `actors/sdk/tests/state.js` tests the rules of the builders.
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use weft_servers::eventually;
+
+use super::Folder;
+use crate::support::guests::REPORTING;
+use crate::support::{AppFile, Weft, assert_has, guest};
+
+/// The size of the host's pool. The requests of a test leave more timers than that.
+const INSTANCES: usize = 20;
+
+struct Suite {
+    component: PathBuf,
+    weft: Weft,
+}
+
+impl Suite {
+    async fn new(component: &Path) -> Self {
+        let args = ["--instances", &INSTANCES.to_string()];
+        let weft = Weft::up(&[], &args, &[], Arc::new(tempfile::tempdir().unwrap()));
+        let secret = AppFile::new("sesame");
+        weft.cli(&["secret", "put", "app/token", "--from-file", &secret.arg()])
+            .await;
+
+        let suite = Self {
+            component: component.to_owned(),
+            weft,
+        };
+        suite.deploy("limits: { concurrency: 1 }").await;
+        suite
+    }
+
+    fn manifest(&self, mode: &str, more: &str) -> AppFile {
+        AppFile::new(&format!(
+            "apiVersion: weft/v1
+name: app
+actors:
+  api:
+    component: {:?}
+    env: {{ TOKEN: '${{secret:token}}', MODE: {mode} }}
+    links: {{ wasi:keyvalue: {{ provider: keys }}, wasi:http/outgoing-handler: {{ allow: ['http://127.0.0.1:*'] }} }}
+    {more}
+providers: {{ keys: {{ capability: key-value, backend: memory }} }}
+routes: [{{ actor: api }}]",
+            self.component
+        ))
+    }
+
+    async fn deploy(&self, more: &str) {
+        self.weft
+            .cli(&["deploy", &self.manifest("plain", more).arg()])
+            .await;
+    }
+
+    async fn post(&self, path: &str, body: &str) -> String {
+        let reply = self.weft.send("POST", path, body.to_owned()).await;
+        assert_eq!(reply.status, 200, "{path}: {}", self.weft.log());
+        reply.text().to_owned()
+    }
+
+    async fn dropped(&self, kind: &str) -> f64 {
+        let series = format!("weft_instance_dropped_work_total{{weft_reason=\"{kind}\"");
+        self.weft.metric(&series).await.unwrap_or_default()
+    }
+
+    async fn start_up_runs_once_with_real_settings_and_shares_no_random_numbers(&self) {
+        // Projects of earlier versions have this setting.
+        for more in ["", "preinitialize: true"] {
+            self.deploy(more).await;
+
+            let mut answers = BTreeSet::new();
+            for _ in 0..5 {
+                let answer = self.post("/", "").await;
+                assert!(answer.starts_with("sesame 0."), "{answer}");
+                answers.insert(answer);
+            }
+            assert_eq!(answers.len(), 5);
+        }
+
+        self.post("/later", "1").await;
+        self.weft.wait_for_log("fired after 1\"").await;
+        assert_eq!(
+            self.weft.log().matches("the actor starts").count(),
+            1,
+            "{}",
+            self.weft.log()
+        );
+    }
+
+    async fn start_up_does_not_write(&self) {
+        let refused = self
+            .weft
+            .try_cli(&["deploy", &self.manifest("write", "").arg()])
+            .await;
+        assert!(!refused.status.success());
+        assert_has(&String::from_utf8_lossy(&refused.stderr), "attempts a write");
+    }
+
+    async fn timers_fire_and_endless_work_is_not_awaited(&self) {
+        self.deploy("limits: { concurrency: 1 }").await;
+        for (path, body) in [("/later", "1500"), ("/endless", ""), ("/later", "1501")] {
+            self.post(path, body).await;
+        }
+
+        self.weft.wait_for_log("fired after 1500").await;
+        self.weft.wait_for_log("fired after 1501").await;
+        self.weft.wait_until_idle().await;
+        assert_eq!(
+            (self.dropped("timer").await, self.dropped("cut").await),
+            (0.0, 0.0)
+        );
+    }
+
+    async fn late_timer_is_counted(&self) {
+        self.post("/later", "7200000").await;
+        eventually("the timer is counted", async || {
+            self.dropped("timer").await == 1.0
+        })
+        .await;
+        self.weft.wait_for_log("a timer will not fire").await;
+    }
+
+    async fn cut_work_is_a_problem(&self) {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        self.deploy("limits: { streamTimeout: 1s }").await;
+        self.post("/request", &format!("http://{}/", silent.local_addr().unwrap()))
+            .await;
+
+        eventually("the work is counted", async || self.dropped("cut").await == 1.0).await;
+        let is_shown = async || {
+            self.weft
+                .api("/v1/problems")
+                .to_string()
+                .contains("Work of app/api was cut")
+        };
+        eventually("the problem is shown", is_shown).await;
+    }
+
+    async fn forgotten_timers_take_no_slot(&self) {
+        self.deploy("limits: { concurrency: 1 }").await;
+        let before = self.dropped("timer").await;
+        for _ in 0..3 * INSTANCES {
+            self.post("/later", "59000").await;
+        }
+        assert!(self.dropped("timer").await >= before + 2.0 * INSTANCES as f64);
+
+        // The timers that are due latest give way.
+        self.post("/later", "300").await;
+        self.post("/later", "59000").await;
+        self.weft.wait_for_log("fired after 300").await;
+    }
+
+    async fn check_work_after_the_response(self) {
+        self.timers_fire_and_endless_work_is_not_awaited().await;
+        self.late_timer_is_counted().await;
+        self.cut_work_is_a_problem().await;
+        self.forgotten_timers_take_no_slot().await;
+        self.weft.kill();
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// `rust.rs` tests the start-up.
+    #[tokio::test]
+    async fn rust_follows_the_rules() {
+        Suite::new(&guest(REPORTING))
+            .await
+            .check_work_after_the_response()
+            .await;
+    }
+}
+
+mod languages {
+    use super::*;
+
+    async fn check(language: &str, file: &str) {
+        let project = Folder::empty();
+        project.run(&format!(
+            "weft new . --lang {language} --with key-value; cp '{}/tests/rules/{file}' api/
+            sed -i 's/^    links:/    env: {{ TOKEN: a, MODE: plain }}\\n&\\n      wasi:http\\/outgoing-handler: {{ allow: [\"http:\\/\\/127.0.0.1:*\"] }}/' app.yaml
+            weft build",
+            env!("CARGO_MANIFEST_DIR")
+        ));
+
+        let suite = Suite::new(&project.0.path().join("build/api.wasm")).await;
+        suite
+            .start_up_runs_once_with_real_settings_and_shares_no_random_numbers()
+            .await;
+        suite.start_up_does_not_write().await;
+        suite.check_work_after_the_response().await;
+    }
+
+    #[tokio::test]
+    async fn javascript_follows_the_rules() {
+        check("js", "app.js").await;
+    }
+
+    #[tokio::test]
+    async fn python_follows_the_rules() {
+        check("python", "app.py").await;
+    }
+
+    #[tokio::test]
+    async fn go_follows_the_rules() {
+        check("go", "main.go").await;
+    }
+}

@@ -1,0 +1,16 @@
+// The actor in JavaScript for the table in tests/it/project/rules.rs.
+import * as kv from "@weft/sdk/kv";
+
+const token = process.env.TOKEN;
+console.log("the actor starts");
+if (process.env.MODE === "write") await kv.open().set("a", "b");
+
+export default {
+  async fetch(request) {
+    const [path, text] = [new URL(request.url).pathname, await request.text()];
+    if (path === "/later") setTimeout(() => console.log(`fired after ${text}`), Number(text));
+    if (path === "/endless") setInterval(() => {}, 10);
+    if (path === "/request") fetch(text).catch(() => {});
+    return new Response(`${token} ${Math.random()}`);
+  },
+};

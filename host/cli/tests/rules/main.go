@@ -1,0 +1,47 @@
+// The actor in Go for the table in tests/it/project/rules.rs.
+package main
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+
+	"weft/kv"
+)
+
+var token = os.Getenv("TOKEN")
+
+func main() {
+	fmt.Println("the actor starts")
+	if os.Getenv("MODE") == "write" {
+		go kv.Default.Set("a", []byte("b"))
+	}
+	http.HandleFunc("/", handle)
+}
+
+func handle(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	text := string(body)
+
+	switch r.URL.Path {
+	case "/later":
+		delay, _ := strconv.Atoi(text)
+		go func() {
+			time.Sleep(time.Duration(delay) * time.Millisecond)
+			fmt.Println("fired after", text)
+		}()
+	case "/endless":
+		go func() { select {} }()
+		go func() {
+			for range time.Tick(10 * time.Millisecond) {
+			}
+		}()
+	case "/request":
+		go http.Get(text)
+	}
+	fmt.Fprint(w, token, " ", rand.Float64())
+}
