@@ -149,7 +149,7 @@ const RULES = {
     names.forEach((name) => register(name));
     const storeFor = () => ({ init(options) { this.ttl = options.windowMs; } });
     app.use(rateLimit({ store: storeFor() }));
-    process.on("SIGTERM", () => { isClosing = true; });
+    process.on("SIGTERM", () => server.close(() => { isClosing = true; }));
     (async () => { await db.connect(); app.listen(80, () => { isReady = true; }); })();
     == db.cjs
     let pool;
@@ -172,7 +172,15 @@ const RULES = {
         models["a"] = load()
         yield
         models.clear()
-    app = FastAPI(lifespan=lifespan)
+    def forget():
+        models.clear()
+    class Settings(BaseSettings):
+        sender: str = ""
+        @model_validator(mode="after")
+        def complete(self):
+            self.sender = "shop"
+    settings = Settings()
+    app = FastAPI(lifespan=lifespan, on_shutdown=[forget])
     if __name__ == "__main__":
         connect()`,
   ],

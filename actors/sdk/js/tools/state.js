@@ -15,8 +15,8 @@ const OF_ARRAYS = "copyWithin fill pop push shift splice unshift".split(" ");
 const OF_COLLECTIONS = "add clear delete getOrInsert getOrInsertComputed set".split(" ");
 /** These functions run their callback as a part of the calling code. */
 const CALLS_BACK =
-  `__commonJS __esm Promise catch every filter finally find flatMap forEach from listen map reduce register replace
-  some then`.split(/\s+/);
+  `__commonJS __esm Promise catch close every filter finally find flatMap forEach from listen map reduce register
+  replace some then`.split(/\s+/);
 /** The listeners for these events describe a process or a connection, and not a request. */
 const OF_LIFE_CYCLE =
   /^(SIG[A-Z]+|close|(dis|re)?connect(ed|ing)?|end|error|exit|listening|open|ready|un[a-z]+[A-Z]\w+)$/;
@@ -174,7 +174,7 @@ export function lostState(bundle) {
     return Boolean(variable) && topLevel.contains(variable.id) && runnerOf(object) !== runnerOf(change);
   }
 
-  /** @type {Map<Node, string>} */
+  /** @type {Map<Node, [string, string]>} */
   const found = new Map();
   for (const node of program.nodes) {
     const change = changeBy(program, node);
@@ -190,13 +190,15 @@ export function lostState(bundle) {
     // A field has no line of its own, unless its class declares it.
     const isOfField = state === program.root || state.type === "ClassBody";
     const place = placeOf(isOfField ? node : state);
+    const declared = state.parent?.type === "VariableDeclarator" ? state.parent.id : undefined;
     const marked = [place, placeOf(node), ...(variable ? [placeOf(variable)] : [])];
     if (place && !place.includes("node_modules/") && !marked.filter(Boolean).some(isMarked))
-      found.set(state, `${place}: \`${textOf(name)}\` is changed at ${placeOf(node)}`);
+      found.set(state, [place, `${place}: \`${textOf(declared ?? name)}\` is changed at ${placeOf(node)}`]);
   }
 
   const timers = program.nodes.filter((node) => isLateTimer(program, node) && !topLevel.contains(node));
-  return { changes: [...found.values()], timers: timers.map(placeOf) };
+  // A variable and its container are in one line.
+  return { changes: [...new Map(found.values()).values()], timers: timers.map(placeOf) };
 }
 
 /** @type {(target: import("./options.js").Target, bundle: import("./gaps.js").Bundle) => void} */

@@ -28,7 +28,7 @@ SETTING = re.compile(rb"(export\s+)?[A-Z]\w*=")
 SETTINGS_LEN_MAX = 64 << 10
 LISTED_MAX = 12
 # The imports of these files are not those of the app.
-NOT_SERVED = re.compile(r"/((alembic|migrations|tests?)/|(conftest|noxfile|setup|test_\w+|gunicorn\W?\w*)\.py$)")
+NOT_SERVED = re.compile(r"/((alembic|migrations|tests?)/|(conftest|noxfile|setup|tests|test_\w+|gunicorn\W?\w*)\.py$)")
 
 
 class Layout(NamedTuple):

@@ -57,11 +57,15 @@ class TopLevel:
         for name, argument in [*((None, given) for given in call.args), *((k.arg, k.value) for k in call.keywords)]:
             if isinstance(passed := self._program.value_of(argument), Function):
                 self._known[passed] = name == "lifespan"
+            if name in ("on_startup", "on_shutdown"):
+                self._known |= {self._program.value_of(each): True for each in getattr(argument, "elts", [])}
 
     def _note_function(self, function: ast.FunctionDef | ast.AsyncFunctionDef, factory: str | None) -> None:
         decorators = set(map(name_of, function.decorator_list))
         if function.name == factory or {function.name, *decorators} & set(OF_LIFE_CYCLE):
             self._known[function] = True
+        elif "model_validator" in decorators:
+            self._calls[function] = self._calls[self._program.parents[function]]
         elif decorators & set(ROUTES):
             self._known[function] = False
             self._known[self.runner_of(function)] = True

@@ -309,23 +309,34 @@ async fn advice_is_printed_once() {
 async fn password_that_cannot_be_sealed_is_refused() {
     let host = Weft::app(&app("", ""), &[]);
     for setting in ["config: { api-key: sesame }", "args: ['postgres://a:sesame@db']"] {
-        let refused = host.cli_fails(2, &["deploy", &app(setting, "").arg()]).await;
+        let refused = host.cli_fails(3, &["deploy", &app(setting, "").arg()]).await;
         assert_has(&refused, "pass that value with `secrets` or `env`");
     }
 }
 
-/// Relays to `nats` on loopback, but greets each client like a server that listens on all addresses.
+/// Relays to `nats` on loopback, but describes it to each client as a server that listens on all addresses.
 async fn as_if_on_the_network(nats: u16, listener: TcpListener) {
     let mut relays = JoinSet::new();
-    while let Ok((mut client, _)) = listener.accept().await {
-        relays.spawn(async move {
-            let mut server = BufReader::new(TcpStream::connect(("127.0.0.1", nats)).await?);
-            let mut greeting = String::new();
-            server.read_line(&mut greeting).await?;
+    while let Ok((client, _)) = listener.accept().await {
+        let (mut requests, mut to_client) = client.into_split();
+        let (answers, mut to_server) = TcpStream::connect(("127.0.0.1", nats))
+            .await
+            .unwrap()
+            .into_split();
+        relays.spawn(async move { tokio::io::copy(&mut requests, &mut to_server).await.map(drop) });
 
-            let greeting = greeting.replace(r#""host":"127.0.0.1""#, r#""host":"0.0.0.0""#);
-            client.write_all(greeting.as_bytes()).await?;
-            tokio::io::copy_bidirectional(&mut client, &mut server).await
+        relays.spawn(async move {
+            let mut lines = BufReader::new(answers).split(b'\n');
+            while let Some(mut line) = lines.next_segment().await? {
+                if line.starts_with(b"INFO ") {
+                    line = String::from_utf8_lossy(&line)
+                        .replace(r#""host":"127.0.0.1""#, r#""host":"0.0.0.0""#)
+                        .into();
+                }
+                line.push(b'\n');
+                to_client.write_all(&line).await?;
+            }
+            Ok(())
         });
     }
 }
@@ -358,5 +369,5 @@ async fn host_joins_open_nats_on_the_network_only_with_the_flag() {
     );
 
     let host = Weft::host(&url, "a", &["--allow-nats-without-login"], data.into());
-    assert_eq!(host.get("/").await.status, 404);
+    host.cli_until(&["get", "conditions"], "accepts clients without a login").await;
 }

@@ -234,7 +234,7 @@ async fn rules_of_a_site_apply_to_its_files_however_they_were_saved() {
     ] {
         app.beside(file, text);
         assert_has(
-            &weft.cli_fails(2, &["deploy", &app.arg()]).await,
+            &weft.cli_fails(3, &["deploy", &app.arg()]).await,
             &format!("{file}:2: "),
         );
     }
