@@ -33,9 +33,12 @@ pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
             );
         }
 
-        let config = actor.config.iter().map(|(key, value)| (key.as_str(), value));
-        let unsealed = config.chain(actor.args.iter().map(|value| ("args", value)));
-        for (key, _) in unsealed.filter(|(key, value)| Password::is_in_setting(key, value)) {
+        let config = actor
+            .config
+            .iter()
+            .filter(|(key, value)| Password::is_in_setting(key, value));
+        let args = Password::is_in_arguments(&actor.args).then_some("args");
+        for key in config.map(|(key, _)| key.as_str()).chain(args) {
             let text = format!(
                 "`{key}` of the actor `{name}` has a password, which exports would contain in clear: pass that value with `secrets` or `env` instead"
             );

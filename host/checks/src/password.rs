@@ -53,10 +53,38 @@ impl Password {
         }
     }
 
-    /// Whether an argument or a value of an actor's `config` has a credential. Neither can refer to a secret.
+    /// Whether a value of an actor's `config` has a credential. Such a value cannot be sealed, so only a clear sign counts.
     pub fn is_in_setting(key: &str, text: &str) -> bool {
-        let is_plain = text.parse::<bool>().is_ok() || text.parse::<u16>().is_ok();
-        !is_plain && Self::of_variable(&key.replace(['-', '.'], "_"), text).is_some()
+        let letters = |name: &str| name.to_ascii_uppercase().replace(['-', '.', '_'], "");
+        let has_secret_name = SECRET_VARIABLES
+            .iter()
+            .any(|end| !end.starts_with('_') && letters(key).ends_with(&letters(end)));
+        let is_plain = text.is_empty()
+            || text.parse::<bool>().is_ok()
+            || text.parse::<u32>().is_ok()
+            || text.starts_with(['/', '-']);
+
+        match text.split_once("://") {
+            Some((_, address)) => {
+                let authority = address.split(['/', '?', '#']).next().unwrap_or_default();
+                authority
+                    .rsplit_once('@')
+                    .is_some_and(|(login, _)| login.contains(':'))
+            }
+            None => has_secret_name && !is_plain,
+        }
+    }
+
+    /// Like [`Self::is_in_setting`], for the arguments of an actor.
+    pub fn is_in_arguments(args: &[String]) -> bool {
+        let joined = args.iter().map(|arg| arg.split_once('=').unwrap_or(("", arg)));
+        let separate = args
+            .array_windows()
+            .filter(|[flag, _]| flag.starts_with('-') && !flag.contains('='));
+
+        joined
+            .chain(separate.map(|[flag, value]| (flag.as_str(), value.as_str())))
+            .any(|(key, text)| Self::is_in_setting(key, text))
     }
 
     /// Finds the only credential in a URL, so that the address stays readable. Otherwise the whole text is the secret.
@@ -181,13 +209,21 @@ mod tests {
         for (key, text, has_one) in [
             ("api-key", "sesame", true),
             ("db.password", "sesame", true),
-            ("args", "--database=postgres://app:sesame@db/shop", true),
-            ("args", "--password=sesame", true),
+            ("apiKey", "sesame", true),
+            ("database", "postgres://app:sesame@db/shop", true),
             ("require-token", "true", false),
-            ("args", "--password-file=/a", false),
-            ("greeting", "hello", false),
+            ("max-token", "100000", false),
+            ("reset-password", "/account/reset", false),
+            ("profile", "https://example.com/a:b/@alice", false),
+            ("password-file", "key.txt", false),
         ] {
             assert_eq!(Password::is_in_setting(key, text), has_one, "{key}: {text}");
+            for args in [
+                vec![format!("--{key}={text}")],
+                vec![format!("--{key}"), text.to_owned()],
+            ] {
+                assert_eq!(Password::is_in_arguments(&args), has_one, "{args:?}");
+            }
         }
     }
 

@@ -182,7 +182,8 @@ impl Record {
             call.actor.metrics.count_result(result);
         }
 
-        let total = call.span.end(outcome, now);
+        let mut total = call.span.end(outcome, now);
+        total.duration = total.duration.saturating_sub(call.time_without_slot(now));
         let queue = self.admitted.unwrap_or(total.duration);
         self.describe_span(queue);
 

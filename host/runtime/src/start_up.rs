@@ -207,7 +207,7 @@ impl Starter for Settings {
                     writes: false,
                 }),
                 (Err(Ended::Writes(write)), _) => Err(NoImage::Failed(write.to_string())),
-                (Err(Ended::Failed(cause)), _) => Err(NoImage::Failed(cause)),
+                (Err(Ended::Failed(cause)), _) => Err(NoImage::Failed(cause + &call.start_up.errors())),
             }
         })
     }

@@ -11,8 +11,14 @@ import (
 )
 
 const (
-	// waitMax is the time within which a timer must be due, so that the invocation waits for it.
-	waitMax = time.Minute
+	// AfterResponse is the time within which a timer must be due, so that an invocation waits for it after its response.
+	AfterResponse = time.Minute
+	// BeforeReturn is that time for the other exports. They return only afterwards, so a forgotten timeout must not delay them.
+	BeforeReturn = time.Second
+
+	// never is the time of the timers that the start-up has left.
+	never = 1 << 62
+
 	// startUpYieldsMax ends the start-up although goroutines can still run. That of os/signal never blocks, for example.
 	startUpYieldsMax = 1000
 	// runnable is the status of a goroutine that waits only for the thread.
@@ -54,6 +60,12 @@ func statusOf(goroutine unsafe.Pointer) uint32
 //go:linkname isOfRuntime runtime.isSystemGoroutine
 func isOfRuntime(goroutine unsafe.Pointer, isFixed bool) bool
 
+//go:linkname resetTimer runtime.(*timer).reset
+func resetTimer(t *timer, when, period int64) bool
+
+//go:linkname blockThread runtime.usleep
+func blockThread(microseconds uint32)
+
 //go:linkname now runtime.nanotime
 func now() int64
 
@@ -66,7 +78,6 @@ var (
 	ofStartUp struct {
 		goroutines int
 		busy       []unsafe.Pointer
-		timers     []*timer
 	}
 )
 
@@ -104,7 +115,7 @@ func runnableGoroutines() (found []unsafe.Pointer) {
 
 // isWork reports whether the timer runs a function of the program once, or wakes one of its goroutines.
 func (t *timer) isWork() bool {
-	if t.state&stopped != 0 || t.when == 0 || t.period != 0 || slices.Contains(ofStartUp.timers, t) {
+	if t.state&stopped != 0 || t.when == 0 || t.when == never || t.period != 0 {
 		return false
 	}
 
@@ -135,14 +146,18 @@ func EndStartUp() {
 	}
 
 	ofStartUp.goroutines, ofStartUp.busy = runtime.NumGoroutine(), runnableGoroutines()
-	for _, entry := range allTimers.heap {
-		ofStartUp.timers = append(ofStartUp.timers, entry.timer)
+
+	// These timers would become overdue in the saved memory, and then fire in each invocation.
+	for _, entry := range slices.Clone(allTimers.heap) {
+		if entry.timer.state&stopped == 0 && entry.timer.when != 0 {
+			resetTimer(entry.timer, never, entry.timer.period)
+		}
 	}
 }
 
 // Finish runs the goroutines and the timers that the invocation has left. It does not wait for tickers, or for goroutines that
-// nothing can wake.
-func Finish() {
+// nothing can wake, and only for the timers that are due within waitMax.
+func Finish(waitMax time.Duration) {
 	if !isRunning {
 		return
 	}
@@ -164,6 +179,11 @@ func Finish() {
 		if due > end {
 			report.SendToWeft(`{"dropped":"timer"}`)
 			return
+		}
+
+		// A goroutine that never blocks would use the processor during a sleep.
+		if len(ofStartUp.busy) > 0 {
+			blockThread(uint32(max(due-now(), 0) / 1000))
 		}
 		time.Sleep(max(time.Duration(due-now()), time.Microsecond))
 	}

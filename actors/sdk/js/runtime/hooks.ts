@@ -115,7 +115,6 @@ interface Hooks {
     waitFor(pollable: number, task: () => void): void;
     defer(task: () => void): void;
     reset(): void;
-    isIdle(): boolean;
     finishCall(): Promise<void>;
   };
   /** While awaited calls are running, it is a promise of their end. */

@@ -231,7 +231,7 @@ hooks.checkArguments = ({ name, params }, args) =>
 
 hooks.runExport = async (signature, implementation, args) => {
   const answer = await checkedAnswer(signature, implementation, args);
-  if (hooks.loop && !hooks.loop.isIdle()) await hooks.loop.finishCall();
+  if (hooks.loop && !hooks.isBuilding) await hooks.loop.finishCall();
   return answer;
 };
 

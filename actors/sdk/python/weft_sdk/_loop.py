@@ -18,6 +18,8 @@ _poll = module_of("imports", "wasi:io/poll@0.2.10")
 
 # After its handler, an invocation waits for its requests, and for the timers that are due within this time.
 _AFTER_RESPONSE_S = 60
+# A call returns only after that wait, so a forgotten timeout must not delay it.
+_BEFORE_RETURN_S = 1
 
 
 class _Selector:
@@ -128,14 +130,14 @@ class EarlierWork:
         return self._work - {task for task, waiter in self._idle.items() if waiter.done()}
 
 
-async def finish_work(earlier: set[object]) -> None:
+async def finish_work(earlier: set[object], limit_s: float = _AFTER_RESPONSE_S) -> None:
     """Waits for the tasks and the timers that a handler has left. `earlier` has those that it has not started."""
     loop: Any = asyncio.get_running_loop()
     others = earlier | {asyncio.current_task()}
     if pending_work(loop) <= others:
         return
 
-    deadline = loop.time() + _AFTER_RESPONSE_S
+    deadline = loop.time() + limit_s
     ended = loop.create_future()
 
     def ends_wait(timeout: float | None) -> bool:
@@ -197,7 +199,9 @@ def run(work: Coroutine[Any, Any, T]) -> T:
         _close(loop)
 
 
-def run_handler(handler: Coroutine[Any, Any, T], respond: Callable[[T, bool], None]) -> None:
+def run_handler(
+    handler: Coroutine[Any, Any, T], respond: Callable[[T, bool], None], limit_s: float = _AFTER_RESPONSE_S
+) -> None:
     """Runs `handler`, and then the work that it has left. `respond` gets the result, and whether such work follows."""
     loop = Loop()
     try:
@@ -205,7 +209,7 @@ def run_handler(handler: Coroutine[Any, Any, T], respond: Callable[[T, bool], No
         has_work = bool(pending_work(loop))
         respond(response, has_work)
         if has_work:
-            loop.run_until_complete(finish_work(set()))
+            loop.run_until_complete(finish_work(set(), limit_s))
     finally:
         _close(loop)
 
@@ -213,5 +217,5 @@ def run_handler(handler: Coroutine[Any, Any, T], respond: Callable[[T, bool], No
 def run_call(call: Coroutine[Any, Any, T]) -> T:
     """Runs an export other than the HTTP handler, and then the work that it has left."""
     results: list[T] = []
-    run_handler(call, lambda result, _: results.append(result))
+    run_handler(call, lambda result, _: results.append(result), _BEFORE_RETURN_S)
     return results[0]

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from . import config, sql
 from ._host import T
-from ._implicit import Reads
+from ._implicit import Reads, has_changed_postgres
 from ._postgres_errors import InterfaceError, NotSupportedError, OperationalError, converted, lookup
 from ._postgres_settings import UTC, change_of
 from ._postgres_statements import Statement
@@ -115,8 +115,8 @@ class Session:
         """Begins a transaction, unless one is open. `modes` are the words after `SET TRANSACTION`."""
         if not self._transaction:
             self._check_login()
-            self._transaction = self._translated(self._database.transaction)
-            self._reads = Reads(lambda: self.end(commits=not self.has_failed))
+            begun = self._transaction = self._translated(self._database.transaction)
+            self._reads = Reads(lambda: self.end(commits=True), lambda: self.has_failed or has_changed_postgres(begun))
             for text in [*self._locals.values(), *[f"SET TRANSACTION {self.default_modes}"] * bool(self.default_modes)]:
                 self._execute(text)
         if modes:
@@ -206,9 +206,6 @@ class Session:
         if statement.needs_session(self.is_in_transaction):
             advice = "create it with ON COMMIT DROP in a transaction"
             raise NotSupportedError(f"a temporary table would not outlast its transaction: {advice}")
-
-        if statement.may_write:
-            self.end_reads()
 
         if not statement.has_rows:
             changed = self._execute(text, params)

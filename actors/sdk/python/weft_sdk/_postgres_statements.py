@@ -29,12 +29,6 @@ class Statement:
         return self.verb in _COMMANDS[3:]
 
     @property
-    def may_write(self) -> bool:
-        """Unlike `is_write`, this includes changes of the schema, and writes within `WITH`."""
-        has_change = any(map(self._has, ("DELETE", "INSERT", "INTO", "MERGE", "UPDATE")))
-        return has_change or self.verb not in ("SELECT", "SHOW")
-
-    @property
     def has_rows(self) -> bool:
         if self.is_write:
             return self._has("RETURNING")

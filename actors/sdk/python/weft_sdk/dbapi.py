@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from . import sql
+from . import config, sql
 from ._host import T
-from ._implicit import Reads
+from ._implicit import Reads, has_changed_postgres
 from .errors import StoreError
 
 if TYPE_CHECKING:
@@ -83,6 +83,14 @@ class Connection:
         self._database = sql.open(link)
         self._transaction: sql.Transaction | None = None
         self._reads: Reads | None = None
+        self._has_written = False
+        self._link = link
+
+    def _has_changes(self) -> bool:
+        name = f"#{self._link.name}" if self._link and self._link.name != "default" else ""
+        if self._transaction and config.get(f"weft.link.sql-backend{name}") == "postgres":
+            return has_changed_postgres(self._transaction)
+        return self._has_written
 
     def _end_reads(self) -> None:
         if self._reads:
@@ -95,14 +103,14 @@ class Connection:
     def _target(self, writes: bool) -> sql.Statements:
         if self._transaction is None and not self.autocommit and (writes or not self._begins_at_write):
             self._transaction = self._database.transaction(isolation=self.isolation)
-            self._reads = Reads(self.commit)
-        if writes:
-            self._end_reads()
+            self._reads, self._has_written = Reads(self.commit, self._has_changes), False
+        self._has_written |= writes
         return self._transaction or self._database
 
     def begin(self) -> None:
         """Begins the transaction before its first statement, so that durable calls are part of it."""
         _translated(lambda: self._target(writes=True))
+        self._end_reads()
 
     def cursor(self) -> "Cursor":
         return Cursor(self)

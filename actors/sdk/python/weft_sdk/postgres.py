@@ -195,6 +195,9 @@ class Connection:
         if not self.autocommit and not self._session.is_in_transaction:
             self._session.begin(self._modes())
 
+    def _end_reads(self) -> None:
+        self._session.end_reads()
+
     def _keep_jobs(self) -> None:
         self._session.keep_jobs()
 

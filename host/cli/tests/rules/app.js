@@ -3,6 +3,7 @@ import * as kv from "@weft/sdk/kv";
 
 const token = process.env.TOKEN;
 console.log("the actor starts");
+if (process.env.MODE === "fail") throw new Error("a setting is missing");
 if (process.env.MODE === "write") await kv.open().set("a", "b");
 
 export default {

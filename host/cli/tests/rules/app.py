@@ -9,6 +9,8 @@ from weft_sdk.http import Request, Response, fetch_async
 
 TOKEN = os.environ["TOKEN"]
 print("the actor starts")
+if os.environ["MODE"] == "fail":
+    raise ValueError("a setting is missing")
 if os.environ["MODE"] == "write":
     kv.open().set("a", "b")
 

@@ -17,9 +17,13 @@ var token = os.Getenv("TOKEN")
 
 func main() {
 	fmt.Println("the actor starts")
+	if os.Getenv("MODE") == "fail" {
+		panic("a setting is missing")
+	}
 	if os.Getenv("MODE") == "write" {
 		go kv.Default.Set("a", []byte("b"))
 	}
+	time.AfterFunc(time.Millisecond, func() { fmt.Println("the actor starts again") })
 	http.HandleFunc("/", handle)
 }
 

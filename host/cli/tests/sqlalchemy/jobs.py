@@ -10,6 +10,7 @@ import weft_sdk.sqlalchemy  # noqa: F401
 from weft_sdk.http import Request, Response
 
 ENGINES = {"weft": "postgresql+weft://", "psycopg2": "postgresql://"}
+STATEMENTS = {"write": "SELECT send('unasked')", "lock": "SELECT * FROM sent FOR UPDATE"}
 engines = {name: sqlalchemy.create_engine(url) for name, url in ENGINES.items()}
 
 
@@ -22,7 +23,7 @@ class Later:
 def app(request: Request) -> Response:
     driver, ending = request.path[1:].split("/")
     session = orm.Session(engines[driver])
-    session.execute(sqlalchemy.text("DELETE FROM sent WHERE false" if ending == "write" else "SELECT 1"))
+    session.execute(sqlalchemy.text(STATEMENTS.get(ending, "SELECT 1")))
     later.run(request.path)
 
     if ending == "rollback":

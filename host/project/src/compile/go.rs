@@ -82,7 +82,7 @@ pub(super) fn compile(job: &Job<'_>) -> Result<(), Failure> {
         &json!({ "Replace": overlay }).to_string(),
     )?;
     warn_about_servers(job);
-    check_sources(job)?;
+    check_sources(job, &packages)?;
 
     let mut go = go_for_wasm();
     // Without the commit in the binary, equal sources give an equal component. The SDK reseeds the runtime through its internals.
@@ -240,14 +240,15 @@ fn in_package_main(exports: &str) -> String {
         .enumerate()
         .map(|(at, function)| match at {
             0 => function.to_owned(),
-            _ => function.replacen("{\n", "{\n\tdefer weftEnd()\n", 1),
+            _ => function.replacen("{\n", "{\n\tdefer weftEnd(weftBeforeReturn)\n", 1),
         });
     Vec::from_iter(reported).join("//go:wasmexport ")
 }
 
 /// The file that runs the actor's `main` at the start, and exports its handler of HTTP.
 fn start_file(serves_http: bool, uses_slog: bool) -> String {
-    let mut code = "package main\n\nimport weftInvocation \"weft/invocation\"\n".to_owned();
+    let mut code =
+        "package main\n\nimport weftTime \"time\"\nimport weftInvocation \"weft/invocation\"\n".to_owned();
     // The handler would make the component of an actor without `log/slog` larger.
     if uses_slog {
         code += "import _ \"weft/logs\"\n";
@@ -255,15 +256,17 @@ fn start_file(serves_http: bool, uses_slog: bool) -> String {
     if serves_http {
         code += &format!(
             "import weftWeb \"weft/web\"\n\n//go:wasmexport wasi:http/incoming-handler@{WASI}#handle\n\
-             func weftHandle(request, response int32) {{ defer weftEnd(); weftBegin(weftWeb.Respond)(request, response) }}\n"
+             func weftHandle(request, response int32) {{ defer weftEnd(weftInvocation.AfterResponse); weftBegin(weftWeb.Respond)(request, response) }}\n"
         );
     }
     code + r"
-func weftEnd() {
+const weftBeforeReturn = weftInvocation.BeforeReturn
+
+func weftEnd(waitMax weftTime.Duration) {
 	if value := recover(); value != nil {
 		weftInvocation.Crash(value)
 	}
-	weftInvocation.Finish()
+	weftInvocation.Finish(waitMax)
 }
 
 func init() {
@@ -283,12 +286,24 @@ func weftBegin[F any](function F) F {
 "
 }
 
-fn check_sources(job: &Job<'_>) -> Result<(), Failure> {
-    let sources = job.sources(job.actor, &["go"]).into_iter().map(|file| {
-        let text = fs::read_to_string(job.project.path(&file)).unwrap_or_default();
-        (file.display().to_string(), text)
-    });
-    let sources = Vec::from_iter(sources.filter(|(name, _)| !name.ends_with("_test.go")));
+/// Checks the code of all packages that the user can edit.
+fn check_sources(job: &Job<'_>, packages: &[Value]) -> Result<(), Failure> {
+    let root = job.project.path(".");
+    let root = root.canonicalize().unwrap_or(root);
+    let own = packages
+        .iter()
+        .filter(|package| package["Module"]["Path"] != "weft");
+    let files = own
+        .flat_map(inputs_of)
+        .filter(|file| file.extension().is_some_and(|extension| extension == "go"));
+
+    let sources = Vec::from_iter(files.map(|file| {
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        (
+            file.strip_prefix(&root).unwrap_or(&file).display().to_string(),
+            text,
+        )
+    }));
 
     if let Some(place) = timers::too_late(&sources) {
         let text = format!(

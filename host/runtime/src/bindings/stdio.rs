@@ -158,7 +158,9 @@ impl Lines {
         let line = &mut self.started[source as usize];
         if let Some(call) = &self.call {
             if matches!(source, Source::Stderr) {
-                call.causes.read_stderr(&call.start_up.redacted(line));
+                let line = call.start_up.redacted(line);
+                call.causes.read_stderr(&line);
+                call.start_up.note_error(&line);
             }
             let (source, level) = match source {
                 Source::Stdout => ("stdout", tracing::Level::INFO),

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use wasmtime_wasi::I32Exit;
 use weft_engine::admission::Permit;
 use weft_engine::memory::guests;
-use weft_observability::metrics::DroppedWork;
+use weft_observability::metrics::{DroppedWork, nanos};
 
 use super::Invocation;
 
@@ -37,7 +37,10 @@ static WAITING: std::sync::LazyLock<Mutex<Waits>> = std::sync::LazyLock::new(Mut
 #[derive(Default)]
 pub(crate) struct AfterResponse {
     has_finished_body: AtomicBool,
-    is_waiting: AtomicBool,
+    /// When its current wait without a slot began.
+    waits_since: Mutex<Option<Instant>>,
+    /// The length of its earlier waits without a slot.
+    waited_ns: AtomicU64,
     slot: Mutex<Slot>,
 }
 
@@ -150,12 +153,13 @@ impl Invocation {
 
         let (displace, displaced) = oneshot::channel();
         let _entry = Entry::new(&self.actor.caller, due, displace);
-        state.is_waiting.store(true, Relaxed);
+        *state.waits_since.lock() = Some(Instant::now());
         drop(permit);
 
         tokio::select! {
             permit = self.admit_at(due) => {
-                state.is_waiting.store(false, Relaxed);
+                state.waited_ns.store(nanos(self.time_without_slot(Instant::now())), Relaxed);
+                *state.waits_since.lock() = None;
                 state.slot.lock().permit = Some(permit);
                 Ok(())
             }
@@ -165,6 +169,17 @@ impl Invocation {
                 Err(I32Exit(0).into())
             }
         }
+    }
+
+    /// How long the invocation has waited without a slot until `now`. No client has felt that time.
+    #[inline]
+    pub(crate) fn time_without_slot(&self, now: Instant) -> Duration {
+        let state = &self.after_response;
+        let current = state
+            .waits_since
+            .lock()
+            .map(|since| now.saturating_duration_since(since));
+        Duration::from_nanos(state.waited_ns.load(Relaxed)) + current.unwrap_or_default()
     }
 
     /// The deadline of the invocation ends the attempts.
@@ -180,7 +195,7 @@ impl Invocation {
 
     /// Counts the work that is lost because the invocation has failed or was cancelled.
     pub(crate) fn note_interrupted_work(&self) {
-        if self.after_response.is_waiting.load(Relaxed) {
+        if self.after_response.waits_since.lock().is_some() {
             self.drop_work(DroppedWork::Timer, "its invocation was ended");
         } else if self.has_responded() {
             self.drop_work(DroppedWork::Cut, "its invocation was ended after the response");

@@ -3,6 +3,7 @@
 //! See [`crate::start_up`] for the start-up that becomes an image, and [`crate::instance`] for the start-up of a single invocation.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -18,6 +19,9 @@ const RANDOM_VALUE_LEN_MAX: u64 = 16;
 /// The most bytes of such values together.
 const RANDOM_VALUES_LEN_MAX: u64 = 4 * RANDOM_VALUE_LEN_MAX;
 
+/// The most lines of standard error that explain a failure. The stack of a panic in Go fits.
+const ERROR_LINES_MAX: usize = 30;
+
 /// The start-up of one invocation. Memory is allocated only if the invocation runs one.
 #[derive(Default)]
 pub(crate) struct StartUp(OnceLock<Box<Mutex<Notes>>>);
@@ -31,6 +35,8 @@ struct Notes {
     image: Option<ForImage>,
     /// Set while output may contain secrets that the start-up has read.
     redaction: Option<Arc<Redaction>>,
+    /// The last lines of standard error, if the result is to become an image.
+    errors: VecDeque<String>,
     /// The first write that the start-up has attempted.
     write: Option<String>,
     /// The first reason why each invocation must run the start-up.
@@ -133,6 +139,33 @@ impl StartUp {
                 .reason_to_repeat
                 .get_or_insert_with(|| one_line(reason, REASON_LEN_MAX));
         });
+    }
+
+    /// Notes a line of standard error, which must not contain secrets.
+    #[inline]
+    pub(crate) fn note_error(&self, line: &[u8]) {
+        self.while_running(|notes| {
+            if notes.image.is_some() {
+                notes
+                    .errors
+                    .push_back(one_line(&String::from_utf8_lossy(line), REASON_LEN_MAX));
+                notes
+                    .errors
+                    .drain(..notes.errors.len().saturating_sub(ERROR_LINES_MAX));
+            }
+        });
+    }
+
+    /// The last lines of standard error, each indented on a new line.
+    pub(crate) fn errors(&self) -> String {
+        let notes = self.notes().lock();
+        String::from_iter(
+            notes
+                .errors
+                .iter()
+                .filter(|line| !line.is_empty())
+                .flat_map(|line| ["\n  ", line]),
+        )
     }
 
     /// Notes that the guest takes `len` secure random bytes.

@@ -2,7 +2,7 @@
 import { Duplex } from "node:stream";
 import { hooks } from "../../runtime/hooks.ts";
 import { tooEarly } from "../../runtime/stack.ts";
-import { addTimer, background, defer, removeTimer } from "../../runtime/wasi/loop.ts";
+import { addTimer, background, defer, pauses, removeTimer } from "../../runtime/wasi/loop.ts";
 import { bufferOf } from "../buffer.ts";
 import { checkConnection } from "../options.ts";
 import { Channel, textOf } from "./channel.ts";
@@ -106,6 +106,7 @@ export class Socket extends Duplex {
   #noteActivity(busyMs: number): void {
     removeTimer(this.#busyTimer);
     if (this.#hasRef && !this.destroyed) addTimer(this.#busyTimer, busyMs, () => {});
+    if (busyMs === PAUSE_MS) pauses.add(this.#busyTimer);
     this.setTimeout(this.timeout ?? 0);
   }
 

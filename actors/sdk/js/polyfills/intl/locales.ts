@@ -26,13 +26,25 @@ function useOrdinarySpaces(dates: object): void {
   }
 }
 
+/** The polyfill would give the dates of the Gregorian calendar in place of any other. */
+function checkCalendar([locale]: string[], options?: { calendar?: string }): void {
+  const ofLanguage = /^(fa|lrc|mzn|ps|th)\b|-AF\b|-IR\b/.test(locale) ? "its own" : "gregory";
+  const calendar = options?.calendar ?? /-ca-(\w+)/.exec(locale)?.[1] ?? ofLanguage;
+  if (calendar !== "gregory" && calendar !== "iso8601")
+    throw new RangeError(`only the Gregorian calendar is available: pass \`calendar: "gregory"\` for ${locale}`);
+}
+
 /**
  * The polyfills would silently use another locale in place of one that the build has not included. This function makes
  * that an error. `included` maps each locale that the app may use to the locale whose data it needs.
  */
 export function requireLocales(included: Record<string, string>): void {
   function checked(locales: Locales): string[] {
-    const wanted = [locales ?? []].flat().map(String);
+    // Programs write "default" as if it were a keyword. It is an unknown language, for which Node.js uses its own.
+    const wanted = [locales ?? []]
+      .flat()
+      .map(String)
+      .filter((locale) => locale !== "default");
     const find = (locale: string) => {
       const [base, extension] = locale.toLowerCase().split("-u-");
       return included[base] && included[base] + (extension ? `-u-${extension}` : "");
@@ -48,7 +60,10 @@ export function requireLocales(included: Record<string, string>): void {
   for (const name of ["DateTimeFormat", "ListFormat", "NumberFormat", "PluralRules", "RelativeTimeFormat"]) {
     const format = formats[name];
     if (!format) continue;
-    const create = (locales: Locales, options?: object) => new format(checked(locales), options);
+    const create = (locales: Locales, options?: object) => {
+      if (name === "DateTimeFormat") checkCalendar(checked(locales), options);
+      return new format(checked(locales), options);
+    };
     const proxy = new Proxy(format, {
       construct: (_, [locales, options]) => create(locales, options),
       apply: (_, __, [locales, options]) => create(locales, options),
@@ -66,6 +81,7 @@ export function requireLocales(included: Record<string, string>): void {
     const method = Reflect.get(owner, name);
     define(owner, name, function (this: unknown, locales: Locales, options?: object) {
       if (typeof this === "bigint") return new Intl.NumberFormat(locales, options).format(this);
+      if (owner === Date.prototype) checkCalendar(checked(locales), options);
       const text = method.call(this, checked(locales), options);
       return owner === Date.prototype ? spaced(text) : text;
     });

@@ -43,6 +43,10 @@ export function whenQuiet(limitMs: number): Promise<void> {
 
 /** An invocation waits for the timers that are due within this time after its handler has ended. */
 export const WORK_MS_MAX = 60_000;
+/** A call returns only after that wait, so a forgotten timeout must not delay it. */
+const WORK_OF_CALL_MS_MAX = 1000;
+/** The timers that only wait for further bytes on a socket. They would delay each call that has used a socket. */
+export const pauses = new Set<number>();
 
 const hasForegroundWaits = (): boolean => waiting.size > 0 && waiting.keys().some((one) => !backgroundWaits.has(one));
 
@@ -50,14 +54,15 @@ const hasForegroundWaits = (): boolean => waiting.size > 0 && waiting.keys().som
 export const hasWork = (): boolean => (timers.length > 0 && Boolean(nextForegroundTimer())) || hasForegroundWaits();
 
 /** Waits for the work that a handler has left, and reports a timer that is due too late. */
-export async function finishWork(): Promise<void> {
-  await whenQuiet(WORK_MS_MAX);
+export async function finishWork(limitMs = WORK_MS_MAX): Promise<void> {
+  await whenQuiet(limitMs);
   if (nextForegroundTimer()) sendDropped();
 }
 
 /** Ends the call of an export other than the HTTP handler, after its work. */
 async function finishCall(): Promise<void> {
-  await finishWork();
+  for (const id of pauses) removeTimer(id);
+  await finishWork(WORK_OF_CALL_MS_MAX);
   reactions.hasEnded = hooks.isReused = true;
 }
 
@@ -155,6 +160,7 @@ export function removeTimer(id: number): void {
   const at = timers.findLastIndex((timer) => timer.id === id);
   if (at >= 0) timers.splice(at, 1);
   background.delete(id);
+  pauses.delete(id);
 }
 
 /** Blocks until a pollable or the first timer is ready, and queues the tasks of all that are ready. */
@@ -209,4 +215,4 @@ function reset(): void {
   reactions.hasEnded = false;
 }
 
-hooks.loop = { waitFor, defer, reset, isIdle, finishCall };
+hooks.loop = { waitFor, defer, reset, finishCall };

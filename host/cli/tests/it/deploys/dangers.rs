@@ -369,5 +369,6 @@ async fn host_joins_open_nats_on_the_network_only_with_the_flag() {
     );
 
     let host = Weft::host(&url, "a", &["--allow-nats-without-login"], data.into());
-    host.cli_until(&["get", "conditions"], "accepts clients without a login").await;
+    host.cli_until(&["get", "conditions"], "accepts clients without a login")
+        .await;
 }

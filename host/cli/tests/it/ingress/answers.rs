@@ -239,7 +239,8 @@ async fn finished_response_reaches_a_slow_client_after_its_guest_timed_out() {
     connections.spawn(connection);
     let asked = request("GET", "http://weft.test/body-first?kib=1024&finish=1&ms=60000");
     let response = sender.send_request(asked.body(empty()).unwrap()).await.unwrap();
-    weft.wait_for_log("it is due after the actor's `streamTimeout`").await;
+    weft.wait_for_log("it is due after the actor's `streamTimeout`")
+        .await;
     let body = response.into_body().collect().await.unwrap();
     assert_eq!(body.to_bytes().len(), 1 << 20);
 }

@@ -103,6 +103,18 @@ routes: [{{ actor: api }}]",
         assert_has(&String::from_utf8_lossy(&refused.stderr), "attempts a write");
     }
 
+    async fn failed_start_up_names_its_line(&self, file: &str) {
+        let refused = self
+            .weft
+            .try_cli(&["deploy", &self.manifest("fail", "").arg()])
+            .await;
+        let told = String::from_utf8_lossy(&refused.stderr);
+        assert!(
+            told.contains("a setting is missing") && told.contains(&format!("{file}:")),
+            "{told}"
+        );
+    }
+
     async fn timers_fire_and_endless_work_is_not_awaited(&self) {
         self.deploy("limits: { concurrency: 1 }").await;
         for (path, body) in [("/later", "1500"), ("/endless", ""), ("/later", "1501")] {
@@ -196,6 +208,7 @@ mod languages {
             .start_up_runs_once_with_real_settings_and_shares_no_random_numbers()
             .await;
         suite.start_up_does_not_write().await;
+        suite.failed_start_up_names_its_line(file).await;
         suite.check_work_after_the_response().await;
     }
 

@@ -71,7 +71,7 @@ async fn job_after_a_read_is_kept_unless_its_session_writes_or_fails() {
     ));
 
     let server = Postgres::start();
-    server.run("CREATE TABLE sent (name text)");
+    server.run("CREATE TABLE sent (name text); CREATE FUNCTION send(text) RETURNS void LANGUAGE sql AS 'INSERT INTO sent VALUES ($1)'");
     let app = AppFile::new(&format!(
         "{{ apiVersion: weft/v1, name: post, routes: [{{ actor: api }}], providers: {{ db: {{ capability: sql, backend: {} }} }},
            actors: {{ api: {{ component: {:?}, links: {{ weft:sql: {{ provider: db }}, test:jobs/later: {{ actor: api, queue: db }} }} }} }} }}",
@@ -79,7 +79,7 @@ async fn job_after_a_read_is_kept_unless_its_session_writes_or_fails() {
         project.0.path().join("build/api.wasm")
     ));
     let weft = Weft::app(&app, &[]);
-    for ending in ["write", "rollback", "exception", "close", "open"] {
+    for ending in ["write", "rollback", "exception", "close", "lock", "open"] {
         for driver in ["psycopg2", "weft"] {
             let reply = weft.get(&format!("/{driver}/{ending}")).await;
             assert_eq!(reply.status, 200, "{}", weft.log());
@@ -92,6 +92,6 @@ async fn job_after_a_read_is_kept_unless_its_session_writes_or_fails() {
         sent().matches("/open").count() == 2
     })
     .await;
-    let expected = "</psycopg2/close /psycopg2/open /weft/close /weft/open>";
+    let expected = "</psycopg2/close /psycopg2/lock /psycopg2/open /weft/close /weft/lock /weft/open>";
     eventually("only the kept jobs have run", async || sent().contains(expected)).await;
 }

@@ -13,17 +13,21 @@ static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
         | (?m:^)func\s*(?<method>\([^)]*\)\s*)?(?<declared>\w+)
         | (?<literal>\bfunc\b) | (?<sign>[{}\n])
         | (?<random>\bc?rand\.[A-Z]\w*|\buuid\.New\w*)\(
-        | \.\w+ | (?<called>\b\w+)\("#;
+        | (?m:^)package\s+(?<package>\w+)
+        | \.\w+ | (?:\b(?<qualifier>\w+)\.)?(?<called>\b\w+)\("#;
     Regex::new(pattern).expect("the pattern is a constant")
 });
 
 /// The code at the level of the package, which belongs to no function.
 const PACKAGE: &str = "";
 
+/// The name of a package, and of a function in it.
+type Name<'a> = (&'a str, &'a str);
+
 /// What a function does itself, without the functions that it defines.
 #[derive(Default)]
 struct Body<'a> {
-    calls: BTreeSet<&'a str>,
+    calls: BTreeSet<Name<'a>>,
     /// The first call that takes a random value, with its place.
     random: Option<String>,
 }
@@ -35,9 +39,12 @@ pub(super) fn at_start(files: &[(String, String)]) -> Option<String> {
         read(name, text, &mut bodies);
     }
 
-    let mut reached = vec![PACKAGE, "init", "main"];
+    let is_root = |name: &Name<'_>| matches!(name, (_, PACKAGE | "init") | ("main", "main"));
+    let mut reached = Vec::from_iter(bodies.keys().copied().filter(is_root));
     while let Some(name) = reached.pop() {
-        let Some(body) = bodies.remove(name) else { continue };
+        let Some(body) = bodies.remove(&name) else {
+            continue;
+        };
         if body.random.is_some() {
             return body.random;
         }
@@ -46,13 +53,15 @@ pub(super) fn at_start(files: &[(String, String)]) -> Option<String> {
     None
 }
 
-fn read<'a>(file: &str, text: &'a str, bodies: &mut BTreeMap<&'a str, Body<'a>>) {
+fn read<'a>(file: &str, text: &'a str, bodies: &mut BTreeMap<Name<'a>, Body<'a>>) {
     // For each open brace, the function that its code belongs to. That of a literal or a method runs later, and is `None`.
     let mut open: Vec<Option<&str>> = Vec::new();
     let mut announced = None;
+    let mut package = "main";
 
     for token in TOKEN.captures_iter(text) {
         let part = |name: &str| token.name(name).map(|part| part.as_str());
+        package = part("package").unwrap_or(package);
         let function = open.last().copied().unwrap_or(Some(PACKAGE));
 
         match part("sign") {
@@ -70,10 +79,11 @@ fn read<'a>(file: &str, text: &'a str, bodies: &mut BTreeMap<&'a str, Body<'a>>)
             announced.get_or_insert(None);
         }
 
-        let Some(body) = function.map(|name| bodies.entry(name).or_default()) else {
+        let Some(body) = function.map(|name| bodies.entry((package, name)).or_default()) else {
             continue;
         };
-        body.calls.extend(part("called"));
+        body.calls
+            .extend(part("called").map(|called| (part("qualifier").unwrap_or(package), called)));
         if let Some(call) = part("random").filter(|call| !call.ends_with(".Seed") && body.random.is_none()) {
             let line = text[..token.get_match().start()].matches('\n').count() + 1;
             body.random = Some(format!("{file}:{line}: {call}"));
@@ -88,6 +98,15 @@ mod tests {
     #[test]
     fn only_a_random_value_before_the_first_request_is_found() {
         for (code, line) in [
+            ("package ids\nvar own = rand.New(source)", Some(2)),
+            (
+                "func main() { ids.New() }\npackage ids\nfunc New() { rand.Int() }",
+                Some(3),
+            ),
+            (
+                "func main() { other.New() }\npackage ids\nfunc New() { rand.Int() }",
+                None,
+            ),
             ("var own = rand.New(rand.NewSource(7))", Some(1)),
             ("var (\n\tid = uuid.NewString()\n)", Some(2)),
             ("func init() {\n\tif true {\n\t\trand.Read(key)\n\t}\n}", Some(3)),
