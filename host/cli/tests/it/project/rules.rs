@@ -95,6 +95,9 @@ routes: [{{ actor: api }}]",
     }
 
     async fn start_up_does_not_write(&self) {
+        // A component that is deployed already is never refused.
+        self.weft.cli(&["delete", "app", "app"]).await;
+
         let refused = self
             .weft
             .try_cli(&["deploy", &self.manifest("write", "").arg()])

@@ -3,6 +3,8 @@
 import http.client
 import json
 import random
+import socket
+import ssl
 import threading
 import time
 import uuid
@@ -14,16 +16,28 @@ from typing import NamedTuple
 SHOP = "shop.example.com"
 NOTES = "notes.internal"
 
+# The visit with curl checks the certificate, because only the laptop trusts the authority.
+TLS = ssl.create_default_context()
+TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
+
 
 def send(address: str, host: str, method: str, path: str, body: str | None = None) -> tuple[int, str]:
-    """Returns the status and the body. The status is 0 if the connection has failed."""
-    try:
+    """Returns the status and the body, after a redirect to HTTPS. The status is 0 if the connection has failed."""
+
+    def attempt(is_secure: bool) -> tuple[int, str]:
         with closing(http.client.HTTPConnection(address, timeout=60)) as connection:
+            if is_secure:
+                connection.sock = TLS.wrap_socket(socket.create_connection((address, 443), 60), server_hostname=host)
             connection.request(method, path, body, {"host": host, "content-type": "application/json"})
             response = connection.getresponse()
             return response.status, response.read().decode()
+
+    try:
+        status, text = attempt(is_secure=False)
+        return attempt(is_secure=True) if status == http.HTTPStatus.PERMANENT_REDIRECT else (status, text)
     except (OSError, http.client.HTTPException) as error:
         return 0, repr(error)
+
 
 
 def buy(address: str, key: str) -> tuple[int, str]:
