@@ -38,6 +38,12 @@ struct Dependency {
     wanted: String,
 }
 
+/// A release candidate can be later than the release that its registry calls the latest.
+fn is_at_least(own: &str, version: &str) -> bool {
+    let parsed = Version::parse(own).ok().zip(Version::parse(version).ok());
+    parsed.map_or(own == version, |(own, version)| own >= version)
+}
+
 /// Prints each dependency that is behind without a reason, and fails if there is one.
 pub fn run(project: &Project) -> anyhow::Result<ExitCode> {
     let files = sh::read(
@@ -66,7 +72,9 @@ pub fn run(project: &Project) -> anyhow::Result<ExitCode> {
 
             let latest = &latest_releases[&key];
             let locked = registry.locked(&path, &name);
-            if !registry.admits(&wanted, latest) || !locked.is_empty() && !locked.contains(latest) {
+            if !registry.admits(&wanted, latest)
+                || !locked.is_empty() && !locked.iter().any(|version| is_at_least(version, latest))
+            {
                 eprintln!(
                     "{file}: {name} is behind {latest}: update it, or add the comment `{name} stays behind, because ...`"
                 );
@@ -99,6 +107,12 @@ impl Registry {
     fn dependencies(self, text: &str) -> Vec<Dependency> {
         let mut found = Vec::new();
         let mut is_in_list = self == Self::Pip;
+
+        // A `package.json` may be a single line.
+        let json = serde_json::from_str::<Value>(text)
+            .ok()
+            .filter(|_| self == Self::Npm);
+        let text = json.map_or_else(|| text.to_owned(), |json| format!("{json:#}"));
 
         for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
             match self {
@@ -148,8 +162,7 @@ impl Registry {
     /// Whether a requirement admits a version, or pins a later one.
     fn admits(self, wanted: &str, version: &str) -> bool {
         if self == Self::Pip || self == Self::Npm && Version::parse(wanted).is_ok() {
-            let parsed = Version::parse(wanted).ok().zip(Version::parse(version).ok());
-            return parsed.map_or(wanted == version, |(wanted, version)| wanted >= version);
+            return is_at_least(wanted, version);
         }
         let parsed = VersionReq::parse(wanted).ok().zip(Version::parse(version).ok());
         parsed.is_some_and(|(wanted, version)| wanted.matches(&version))
@@ -219,6 +232,7 @@ mod tests {
         for (registry, text) in [
             (Registry::Cargo, cargo),
             (Registry::Npm, npm),
+            (Registry::Npm, &npm.replace('\n', "")),
             (Registry::Pip, pip),
         ] {
             let found = registry.dependencies(text);

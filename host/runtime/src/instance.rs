@@ -28,12 +28,12 @@ use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use weft_engine::component::start_up::MemoryCopy;
 use weft_engine::memory::guests::{self, Share};
 use weft_engine::memory::restored::{RestoredSlot, drop_restored};
+use weft_engine::memory::waiting::displace_one;
 use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
 
 use crate::artifact::lazy::ComponentGuard;
 use crate::invocation::Invocation;
-use crate::invocation::after_response::displace_one;
 use crate::loader::LoadedComponent;
 use crate::restore::Restorer;
 pub use crate::restore::faults::{InvocationThread, watch_threads};

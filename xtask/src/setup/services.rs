@@ -13,7 +13,7 @@ use crate::sh;
 
 /// The version of s3s-fs, the S3 server. It is not a dependency of the workspace, because it would change the features
 /// with which wasmtime's dependencies are compiled.
-const S3: &str = "0.14.1";
+const S3: &str = "0.17.0";
 /// The version of Azurite, the Azure server. Its lock file has old versions of packages that it loads but does not use
 /// here, for telemetry and SQL Server; the versions that it asks for take 280 MB.
 const AZURITE: &str = "3.38.0";

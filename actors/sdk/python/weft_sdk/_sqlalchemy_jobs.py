@@ -22,4 +22,4 @@ def _release(_: DefaultDialect, dbapi_connection: Any) -> None:
 
 
 RootTransaction.rollback = _rollback  # type: ignore[method-assign, assignment]
-DefaultDialect.do_rollback = _release  # type: ignore[method-assign, assignment]
+DefaultDialect.do_rollback = _release  # type: ignore[method-assign]

@@ -37,8 +37,14 @@ impl Guest for Greedy {
             _ => String::new(),
         };
         let kept: Vec<_> = (0..target.number("n", 1)).map_while(|_| take(&target)).collect();
-        respond(out, 200, &format!("{}{padding}", kept.len()));
-        if target.text("hold").is_some() {
+        let text = format!("{}{padding}", kept.len());
+        if target.text("hold").is_none() {
+            return respond(out, 200, &text);
+        }
+
+        // The body stays unfinished, because a wait for a timer after a finished response returns the slot.
+        let mut body = Body::start(out, 200, &[("content-length", text.len().to_string().as_bytes())]);
+        if body.write(text.as_bytes()).is_ok() {
             sleep(Duration::from_secs(3_600));
         }
     }

@@ -12,6 +12,7 @@ use wasmtime_wasi::p2::bindings::clocks::monotonic_clock;
 use wasmtime_wasi::p2::bindings::io::{poll, streams};
 use wasmtime_wasi::p2::{DynInputStream, DynPollable};
 use wasmtime_wasi::p3::bindings::clocks::monotonic_clock::Host as _;
+use weft_engine::timer::Timer;
 use weft_values::recording::format::Wait;
 
 use super::function::Context;
@@ -19,20 +20,6 @@ use crate::store::InstanceState;
 use crate::tape::Tape;
 
 type Pollable = Resource<DynPollable>;
-
-/// A timer of WASI 0.2. wasmtime's own timer does not tell when it is due.
-struct Timer {
-    due: Instant,
-    /// The number of its pollable in the instance's table.
-    pollable: u32,
-}
-
-#[wasmtime_wasi::async_trait]
-impl wasmtime_wasi::p2::Pollable for Timer {
-    async fn ready(&mut self) {
-        tokio::time::sleep_until(self.due.into()).await;
-    }
-}
 
 /// The versions in this module are the versions that wasmtime links.
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
@@ -86,12 +73,7 @@ fn subscribe(mut context: Context<'_>, nanos: u64) -> wasmtime::Result<(Pollable
         return Ok((monotonic_clock::Host::subscribe_duration(&mut clocks, nanos)?,));
     };
 
-    let table = context.data_mut().table();
-    let timer = table.push(Timer { due, pollable: 0 })?;
-    let borrowed = Resource::<Timer>::new_borrow(timer.rep());
-    let pollable = wasmtime_wasi::p2::subscribe(table, timer)?;
-    table.get_mut(&borrowed)?.pollable = pollable.rep();
-    Ok((pollable,))
+    Ok((Timer::subscribe(context.data_mut().table(), due)?,))
 }
 
 /// Returns when the first of `all` is due, if the guest has responded and all of them are timers that are not due yet.

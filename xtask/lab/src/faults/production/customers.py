@@ -39,7 +39,6 @@ def send(address: str, host: str, method: str, path: str, body: str | None = Non
         return 0, repr(error)
 
 
-
 def buy(address: str, key: str) -> tuple[int, str]:
     purchase = {"id": key, "product": "rug", "quantity": 1, "country": "DE", "card": "visa"}
     return send(address, SHOP, "POST", "/checkout", json.dumps(purchase))
