@@ -66,7 +66,7 @@ async def app(scope: dict[str, Any], receive: Any, send: Any) -> None:
     else:
         asyncio.create_task(write("asgi"))
         asyncio.create_task(fail())
-        asyncio.create_task(remind())
+        _ = asyncio.create_task(remind())
 
     await send({"type": "http.response.start", "status": status})
     await send({"type": "http.response.body", "body": body.encode()})

@@ -40,5 +40,5 @@ async def app(request: Request) -> Response:
 
     asyncio.create_task(write("task"))
     asyncio.get_running_loop().call_later(0.05, kv.open().set, "timer", "written")
-    asyncio.get_running_loop().call_later(3600, print)
+    _ = asyncio.get_running_loop().call_later(3600, print)
     return Response("accepted")
