@@ -100,7 +100,7 @@ pub fn of_manifest(manifest: &Manifest, faults: &mut Collector) {
     }
 }
 
-/// Whether `open` lets everybody send any path to the actor of `guard`, under another path than that of `guard`.
+/// Whether `open` lets everybody send any path to the actor of `guard`, through a path that `guard` does not cover.
 fn bypasses(open: &RouteRecord, guard: &RouteRecord) -> bool {
     let is_unconfirmed = open.options.jwt.is_none() && !open.options.is_public;
     let strips = |route: &RouteRecord| route.strip_prefix && route.path != "/";

@@ -88,7 +88,7 @@ pub async fn displace_one() -> bool {
     true
 }
 
-/// Waits for `wait`, as an invocation of `actor` whose timer is `due`.
+/// Lists an invocation of `actor` whose timer is `due`, until `wait` ends.
 ///
 /// # Errors
 /// If the invocation is displaced first.

@@ -30,7 +30,7 @@ pub(crate) struct AfterResponse {
     slot: Mutex<Slot>,
 }
 
-/// What an invocation releases after its instance is gone.
+/// The slot that an invocation releases after its instance is gone.
 #[derive(Default)]
 struct Slot {
     permit: Option<Permit>,

@@ -26,7 +26,7 @@ static CONSTANT: LazyLock<Regex> = LazyLock::new(|| {
         .expect("the pattern is a constant")
 });
 
-/// Returns the place of the first such timer. `files` are names and texts.
+/// Returns the place of the first such timer. `files` has the name and the source of each file.
 pub(super) fn too_late(files: &[(String, String)]) -> Option<String> {
     // A name that gets several values is no constant.
     let mut constants = BTreeMap::new();
