@@ -381,6 +381,9 @@ pub struct RolloutRecord {
     /// Why the rehearsal has paused the rollout. An operator's `pause` or `resume` removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_reason: Option<String>,
+    /// Whether the revision leaves stores that were empty at the deploy. It is promoted only if they still are.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leaves_empty_stores: bool,
     /// Identifies the manifest with its components.
     pub digest: String,
     /// The number of records that the manifest is stored in.

@@ -31,6 +31,8 @@ pub struct NewRevision<'a> {
     pub needs_rollout: bool,
     /// Whether that rollout begins paused.
     pub is_paused: bool,
+    /// Whether the revision leaves stores because they are empty.
+    pub leaves_empty_stores: bool,
     /// The manifest that is being rolled out, if any.
     pub canary: Option<&'a Manifest>,
     /// Whether the deploy will be made only when the moves of the app's data have finished.
@@ -92,7 +94,13 @@ impl NewRevision<'_> {
                 return Err(RevisionError::Moving(moving.provider.clone()));
             }
 
-            change = rollout::begin(current, (manifest, digests), change, self.is_paused, (by, at));
+            change = rollout::begin(
+                current,
+                (manifest, digests),
+                change,
+                (self.is_paused, self.leaves_empty_stores),
+                (by, at),
+            );
             // A former leader may be starting a move right now.
             let stores = current
                 .providers
@@ -186,6 +194,7 @@ mod tests {
             original_digest: None,
             needs_rollout: current.app.is_some(),
             is_paused: false,
+            leaves_empty_stores: false,
             canary: None,
             follows_moves: false,
             by: "test",

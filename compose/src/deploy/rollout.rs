@@ -113,7 +113,7 @@ pub fn begin(
     current: &CurrentApp,
     (manifest, digests): (&Manifest, &BTreeMap<String, String>),
     deploy: Change,
-    paused: bool,
+    (paused, leaves_empty_stores): (bool, bool),
     (by, at): (&str, &str),
 ) -> Change {
     let Some(app) = &current.app else { return deploy };
@@ -189,6 +189,7 @@ pub fn begin(
         rehearsal: Vec::new(),
         rehearsal_failure: None,
         pause_reason: None,
+        leaves_empty_stores,
         digest,
         parts: parts.first().map_or(0, |part| part.parts),
         providers: providers.filter(is_new).collect(),

@@ -93,7 +93,7 @@ fn records_have_a_stable_form_and_give_the_manifest_back() {
         &current,
         (&manifest, &BTreeMap::new()),
         deploy(&current),
-        false,
+        (false, false),
         ("uid:0", "then"),
     );
     let records = first

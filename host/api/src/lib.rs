@@ -83,8 +83,8 @@ pub use policy::{ChangePolicy, DeletePolicy, Policies, Policy, Signature};
 pub use problem::{Fault, Problem};
 pub use profile::{Profile, ProfileQuery};
 pub use provider::{
-    BeginMoves, BegunMove, CancelMove, CancelledMove, Move, MoveToHost, Moves, PlannedDeploy, Process,
-    Provider, ProviderQuery, Providers,
+    BeginMoves, BegunMove, CancelMove, CancelledMove, HoldWrites, Move, MoveToHost, Moves, PlannedDeploy,
+    Process, Provider, ProviderQuery, Providers,
 };
 pub use quota::{DeleteQuota, PutQuota, Quota, Quotas, Refused};
 pub use recording::{

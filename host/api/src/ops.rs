@@ -283,6 +283,9 @@ operations! {
     MIGRATE_SCHEMA: <Empty, MigrateSchema, MigratedSchema> = POST("/v1/schema", Admin, AnyHost, Never)
         .summary("Runs schema migrations; the leader sends it to the host that has the database")
         .answers("Which of them ran.");
+    HOLD_WRITES: <Empty, HoldWrites, AnyObject> = POST("/v1/providers/hold", Admin, AnyHost, Never)
+        .summary("Pauses the writes to an empty store that a change leaves; the leader sends it to each host")
+        .answers("No write is running.");
     RECORD_ACCESS: <Empty, DataAccess, AnyObject> = POST("/v1/events/access", Admin, Leader, Never)
         .summary("Records an access to payloads or a store; hosts send it to the leader")
         .answers("The event is recorded.");

@@ -279,3 +279,15 @@ pub struct CancelledMove {
     /// Full name of the provider whose move was cancelled.
     pub provider: String,
 }
+
+/// Pauses the writes to an empty store on the host that answers, while a change takes actors away from that store.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HoldWrites {
+    /// Full name of the provider.
+    pub provider: String,
+    /// The links that the change takes away, each as the full name of the actor, a space, and the name of the link.
+    pub links: Vec<String>,
+    /// The index of the control store at which the change was checked.
+    pub index: u64,
+}

@@ -7,4 +7,5 @@ pub mod dangers;
 pub mod guards;
 pub mod initializations;
 pub mod password;
+pub mod signature;
 pub mod variables;

@@ -18,6 +18,7 @@ mod context;
 mod current;
 mod dangers;
 mod delete;
+mod empty_stores;
 mod faults;
 
 mod history;
@@ -56,6 +57,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{RwLock, watch};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use weft_capabilities::error_chain;
 pub use weft_compose::deploy::revision::BY_COMPONENT;
@@ -111,6 +113,8 @@ pub struct Deployer {
     locks: Arc<Locks<AppName, RwLock<()>>>,
     /// Deploys and the start of a move take this lock in shared mode, and the deletion of a store takes it exclusively.
     store_users: Arc<RwLock<()>>,
+    /// The tasks that guard the empty stores which changes have left.
+    holds: Arc<parking_lot::Mutex<JoinSet<()>>>,
 }
 
 impl Deployer {
@@ -155,6 +159,7 @@ impl Deployer {
             invoker,
             locks: Arc::default(),
             store_users: Arc::default(),
+            holds: Arc::default(),
         }
     }
 

@@ -3,7 +3,6 @@
 //! A [`Check`] collects the rules that the parts of an app break. The admin API refuses a deployer's change that breaks a
 //! rule. The reconciler reports deployed apps that break a rule, and keeps them running.
 
-pub mod signature;
 pub mod totals;
 
 use std::borrow::Cow;

@@ -16,7 +16,7 @@ use weft_capabilities::blob_store::{
 };
 
 use super::custody::Access::{Reads, Writes};
-use super::gate::{self, PausedTooLong, WRITES_PAUSED};
+use super::gate::{self, NotWritten};
 use super::health::BACKEND_FAILED;
 
 /// Wraps a blob store.
@@ -46,8 +46,8 @@ pub(super) struct Guarded {
 
 type Answer<'a, T> = BoxFuture<'a, Result<T, BlobError>>;
 
-fn paused_too_long(_: PausedTooLong) -> BlobError {
-    BlobError::Unavailable(WRITES_PAUSED.to_owned())
+fn not_written(NotWritten(reason): NotWritten) -> BlobError {
+    BlobError::Unavailable(reason.to_owned())
 }
 
 impl Guarded {
@@ -68,17 +68,20 @@ impl Guarded {
     }
 
     /// Begins a write of the item that `written` returns, and returns the store. The write lasts until the guard is
-    /// dropped.
+    /// dropped. `target` is the container, unless the write only deletes objects.
     async fn store_for_write(
         &self,
         written: impl FnOnce() -> Vec<Written>,
+        target: Option<&Container>,
     ) -> Result<(RunningWrite<'_>, Arc<dyn BlobStore>), BlobError> {
         self.store_for_read()?;
         let running = self
             .gate
-            .begin_tracked_write(written)
+            .begin_tracked_write(written, |part| {
+                target.is_some_and(|target| part.has_container(target))
+            })
             .await
-            .map_err(paused_too_long)?;
+            .map_err(not_written)?;
         // Get the store after the wait, because a migration may have replaced it.
         Ok((running, self.gate.store()))
     }
@@ -99,9 +102,9 @@ macro_rules! reads {
 
 /// Runs an operation that writes, and tracks what it changes.
 macro_rules! writes {
-    ($self:ident, $written:expr, |$store:ident| $write:expr) => {
+    ($self:ident, $written:expr, $target:expr, |$store:ident| $write:expr) => {
         async move {
-            let (_running, $store) = $self.store_for_write(|| $written).await?;
+            let (_running, $store) = $self.store_for_write(|| $written, $target).await?;
             $self.gate.health.serve(Writes, $write).await
         }
         .boxed()
@@ -111,12 +114,14 @@ macro_rules! writes {
 impl BlobStore for Guarded {
     fn create_container<'a>(&'a self, container: &'a Container) -> Answer<'a, ()> {
         let written = || vec![Written::Container(container.clone())];
-        writes!(self, written(), |store| store.create_container(container))
+        writes!(self, written(), Some(container), |store| store
+            .create_container(container))
     }
 
     fn delete_container<'a>(&'a self, container: &'a Container) -> Answer<'a, ()> {
         let written = || vec![Written::Container(container.clone())];
-        writes!(self, written(), |store| store.delete_container(container))
+        writes!(self, written(), Some(container), |store| store
+            .delete_container(container))
     }
 
     fn container_info<'a>(&'a self, container: &'a Container) -> Answer<'a, ContainerInfo> {
@@ -142,7 +147,7 @@ impl BlobStore for Guarded {
 
     fn clear<'a>(&'a self, container: &'a Container) -> Answer<'a, ()> {
         let written = || vec![Written::Container(container.clone())];
-        writes!(self, written(), |store| store.clear(container))
+        writes!(self, written(), Some(container), |store| store.clear(container))
     }
 
     fn object_info<'a>(&'a self, object: &'a Object) -> Answer<'a, ObjectInfo> {
@@ -163,7 +168,7 @@ impl BlobStore for Guarded {
             self.store_for_read()?;
             self.gate.health.check_room().map_err(BlobError::Unavailable)?;
             // Wait while writes are paused, because a write that begins before the switch would go to the old store.
-            drop(self.gate.begin_write().await.map_err(paused_too_long)?);
+            drop(self.gate.begin_write().await.map_err(not_written)?);
             let store = self.gate.store();
             let inner = self.gate.health.serve(Reads, store.write(to)).await?;
             let writer: Box<dyn BlobWriter> = Box::new(Writer {
@@ -179,7 +184,7 @@ impl BlobStore for Guarded {
 
     fn delete_objects<'a>(&'a self, objects: &'a [Object]) -> Answer<'a, ()> {
         let written = || objects.iter().cloned().map(Written::Object).collect();
-        writes!(self, written(), |store| store.delete_objects(objects))
+        writes!(self, written(), None, |store| store.delete_objects(objects))
     }
 
     fn copy_object<'a>(&'a self, from: &'a Object, to: &'a Object) -> Answer<'a, ()> {
@@ -187,12 +192,14 @@ impl BlobStore for Guarded {
         if let Err(reason) = self.gate.health.check_room() {
             return std::future::ready(Err(BlobError::Unavailable(reason))).boxed();
         }
-        writes!(self, written(), |store| store.copy_object(from, to))
+        writes!(self, written(), Some(to.container()), |store| store
+            .copy_object(from, to))
     }
 
     fn move_object<'a>(&'a self, from: &'a Object, to: &'a Object) -> Answer<'a, ()> {
         let written = move || [from, to].map(|object| Written::Object(object.clone())).to_vec();
-        writes!(self, written(), |store| store.move_object(from, to))
+        writes!(self, written(), Some(to.container()), |store| store
+            .move_object(from, to))
     }
 
     fn containers<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Answer<'a, Vec<Container>> {
@@ -249,7 +256,10 @@ impl BlobWriter for Writer {
                 late_commits,
             } = *self;
             let written = || vec![Written::Object(to.clone())];
-            let _running = gate.begin_tracked_write(written).await.map_err(paused_too_long)?;
+            let _running = gate
+                .begin_tracked_write(written, |part| part.has_container(to.container()))
+                .await
+                .map_err(not_written)?;
             let current = gate.store();
             if Arc::ptr_eq(&store, &current) || store.is_elsewhere() {
                 return gate.health.serve(Writes, inner.commit(to)).await;

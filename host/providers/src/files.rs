@@ -90,17 +90,18 @@ impl Gate {
         }
     }
 
-    async fn hold_writes(&self) -> io::Result<OwnedRwLockWriteGuard<()>> {
+    /// [`crate::gate::Gate::hold_writes`].
+    ///
+    /// # Errors
+    /// Running writes did not end in time.
+    pub async fn hold_writes(&self) -> io::Result<OwnedRwLockWriteGuard<()>> {
         let held = match self {
             Self::KeyValue(gate) => gate.hold_writes().await,
             Self::Sql(gate) => gate.hold_writes().await,
             Self::BlobStore(gate) => gate.hold_writes().await,
         };
         held.ok_or_else(|| {
-            io::Error::other(
-                "running writes or transactions did not finish in time for the store to be \
-            copied: try again",
-            )
+            io::Error::other("running writes or transactions did not finish in time: try again")
         })
     }
 }

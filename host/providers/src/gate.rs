@@ -11,9 +11,9 @@
 use std::collections::HashSet;
 use std::fmt;
 use std::hash::Hash;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use tokio::time::timeout;
 
+use super::emptiness::{LeftParts, Part};
 use super::health::{BackendError, Health, StoreError};
 use super::statements::running::Running;
 
@@ -31,8 +32,11 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The most keys that are tracked: some tens of MB. If there are more, everything is copied again.
 const TRACKED_KEYS_MAX: usize = 200_000;
 /// The error text of a write that was paused for too long.
-pub(crate) const WRITES_PAUSED: &str =
+const WRITES_PAUSED: &str =
     "the provider's data is being moved, and the write waited too long; nothing was written";
+/// The error text of a write to an empty store that its actor has left.
+const STORE_LEFT: &str =
+    "the link has been changed to another store since this request began; nothing was written";
 
 /// The keys that were written since they were last taken.
 #[derive(Debug)]
@@ -52,9 +56,9 @@ impl<K> Default for TrackedWrites<K> {
     }
 }
 
-/// A write was paused for [`PAUSE_TIMEOUT`].
+/// A write has not begun, for this reason.
 #[derive(Debug)]
-pub(crate) struct PausedTooLong;
+pub(crate) struct NotWritten(pub &'static str);
 
 /// Wraps one backend, which can be replaced. `K` identifies the item that a write changes.
 pub struct Gate<S: ?Sized, K> {
@@ -66,6 +70,7 @@ pub struct Gate<S: ?Sized, K> {
     pause: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
     is_tracking: AtomicBool,
     tracked_writes: Mutex<TrackedWrites<K>>,
+    left: ArcSwap<Vec<Weak<LeftParts>>>,
     /// The running statements of a database, while it is being moved.
     pub(super) statements: Arc<Running>,
 }
@@ -80,6 +85,7 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
             pause: Mutex::default(),
             is_tracking: AtomicBool::new(false),
             tracked_writes: Mutex::new(TrackedWrites::default()),
+            left: ArcSwap::default(),
             statements: Arc::default(),
         })
     }
@@ -154,6 +160,30 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
             .ok()
     }
 
+    /// Lets `left` refuse writes until it is dropped. Call it while writes are [held](Self::hold_writes).
+    pub fn watch_left(&self, left: &Arc<LeftParts>) {
+        let earlier = self.left.load();
+        let live = earlier
+            .iter()
+            .filter(|earlier| earlier.strong_count() > 0)
+            .cloned();
+        self.left
+            .store(Arc::new(live.chain([Arc::downgrade(left)]).collect()));
+    }
+
+    /// Refuses a write that has begun if it goes to a [left part](LeftParts). `has_it` says whether a part contains what is written.
+    pub(super) fn check_linked(&self, has_it: impl Fn(&Part) -> bool) -> Result<(), NotWritten> {
+        let left = self.left.load();
+        if left
+            .iter()
+            .filter_map(Weak::upgrade)
+            .any(|left| left.refuses(&has_it))
+        {
+            return Err(NotWritten(STORE_LEFT));
+        }
+        Ok(())
+    }
+
     /// Whether writes are paused.
     pub fn is_paused(&self) -> bool {
         self.pause.lock().is_some()
@@ -179,20 +209,20 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
     }
 
     /// Begins a write, which runs until the returned guard is dropped. Waits while writes are paused.
-    pub(super) async fn begin_write(&self) -> Result<RwLockReadGuard<'_, ()>, PausedTooLong> {
+    pub(super) async fn begin_write(&self) -> Result<RwLockReadGuard<'_, ()>, NotWritten> {
         if let Ok(running) = self.writes.try_read() {
             return Ok(running);
         }
         timeout(PAUSE_TIMEOUT, self.writes.read())
             .await
-            .map_err(|_| PausedTooLong)
+            .map_err(|_| NotWritten(WRITES_PAUSED))
     }
 
     /// Like [`Self::begin_write`], for writes that outlive a call.
-    pub(super) async fn begin_owned_write(&self) -> Result<OwnedRwLockReadGuard<()>, PausedTooLong> {
+    pub(super) async fn begin_owned_write(&self) -> Result<OwnedRwLockReadGuard<()>, NotWritten> {
         timeout(PAUSE_TIMEOUT, self.writes.clone().read_owned())
             .await
-            .map_err(|_| PausedTooLong)
+            .map_err(|_| NotWritten(WRITES_PAUSED))
     }
 
     /// Whether writes are tracked.
@@ -218,8 +248,11 @@ impl<S: ?Sized, K: Eq + Hash + Clone> Gate<S, K> {
     pub(super) async fn begin_tracked_write(
         &self,
         keys: impl FnOnce() -> Vec<K>,
-    ) -> Result<RunningWrite<'_, S, K>, PausedTooLong> {
+        has_them: impl Fn(&Part) -> bool,
+    ) -> Result<RunningWrite<'_, S, K>, NotWritten> {
         let running = self.begin_write().await?;
+        self.check_linked(has_them)?;
+
         let keys = if self.is_tracking() { keys() } else { Vec::new() };
         self.track(keys.iter().cloned());
         Ok(RunningWrite {

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use weft_capabilities::{Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Watch};
 
 use super::custody::Access::{Reads, Writes};
-use super::gate::{self, WRITES_PAUSED};
+use super::gate::{self, NotWritten};
 use super::health::BACKEND_FAILED;
 
 /// Wraps a key-value store.
@@ -36,10 +36,11 @@ impl Gate {
         keys: impl Iterator<Item = &'k str>,
     ) -> Result<(RunningWrite<'_>, Arc<dyn KeyValue>), KeyValueError> {
         self.store_for_read()?;
-        let running = self.begin_tracked_write(|| keys.map(|key| (bucket.clone(), key.to_owned())).collect());
-        let running = running
+        let written = || keys.map(|key| (bucket.clone(), key.to_owned())).collect();
+        let running = self
+            .begin_tracked_write(written, |part| part.has_bucket(bucket))
             .await
-            .map_err(|_| KeyValueError::Unavailable(WRITES_PAUSED.to_owned()))?;
+            .map_err(|NotWritten(reason)| KeyValueError::Unavailable(reason.to_owned()))?;
         // Get the backend after the wait, because a migration may have replaced it.
         Ok((running, self.store()))
     }

@@ -233,6 +233,15 @@ impl Gate {
         }
     }
 
+    /// [`gate::Gate::watch_left`].
+    pub fn watch_left(&self, left: &Arc<emptiness::LeftParts>) {
+        match self {
+            Self::KeyValue(gate) => gate.watch_left(left),
+            Self::BlobStore(gate) => gate.watch_left(left),
+            Self::Sql(gate) => gate.watch_left(left),
+        }
+    }
+
     /// [`gate::Gate::resume_writes`].
     pub fn resume_writes(&self) {
         match self {

@@ -16,7 +16,7 @@ use weft_capabilities::sql::tables::verb;
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 
 use super::custody::Access::{self, Reads, Writes};
-use super::gate::{self, PausedTooLong, WRITES_PAUSED};
+use super::gate::{self, NotWritten};
 use super::health::BACKEND_FAILED;
 use super::reserve::Loan;
 use super::statements::running::Listed;
@@ -45,7 +45,8 @@ impl Guarded {
         &self,
         statement: &str,
     ) -> Result<(RwLockReadGuard<'_, ()>, Option<Listed>), SqlError> {
-        let running = self.0.begin_write().await.map_err(paused_too_long)?;
+        let running = self.0.begin_write().await.map_err(not_written)?;
+        self.0.check_linked(|_| true).map_err(not_written)?;
         let listed = self
             .0
             .is_tracking()
@@ -90,9 +91,9 @@ impl Guarded {
     }
 }
 
-fn paused_too_long(_: PausedTooLong) -> SqlError {
+fn not_written(NotWritten(reason): NotWritten) -> SqlError {
     SqlError::Unavailable {
-        message: WRITES_PAUSED.to_owned(),
+        message: reason.to_owned(),
     }
 }
 
@@ -137,7 +138,8 @@ impl Sql for Guarded {
     fn begin(&self, deadline: Option<Instant>) -> BoxFuture<'_, Result<Box<dyn SqlTransaction>, SqlError>> {
         async move {
             self.check_circuit()?;
-            let running = self.0.begin_owned_write().await.map_err(paused_too_long)?;
+            let running = self.0.begin_owned_write().await.map_err(not_written)?;
+            self.0.check_linked(|_| true).map_err(not_written)?;
             let listed = self.0.is_tracking().then(|| self.0.statements.add("BEGIN", true));
             let database = self.0.store();
             let inner = self.0.health.serve(Reads, database.begin(deadline)).await?;

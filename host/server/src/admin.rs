@@ -354,6 +354,7 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(ops::READ_OBJECT, objects::read),
         route(ops::WRITE_OBJECT, objects::write),
         route(ops::MIGRATE_SCHEMA, changes::migrate_schema),
+        route(ops::HOLD_WRITES, changes::hold_writes),
         route(ops::LIST_DEAD_MESSAGES, messages::list),
         route(ops::RETRY_MESSAGES, messages::retry),
         route(ops::LIST_JOBS, jobs::list),

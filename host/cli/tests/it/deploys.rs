@@ -4,6 +4,7 @@ mod artifacts;
 mod bare;
 mod control_plane;
 mod dangers;
+mod empty_stores;
 mod files;
 mod left_data;
 mod patches;

@@ -15,7 +15,7 @@ use weft_compose::{
     ActorName, Capability, LinkKey, LinkRecord, LinkTarget, Manifest, ProviderName, ProviderRecord,
     SecretRecord,
 };
-use weft_providers::emptiness::has_data;
+use weft_providers::emptiness::{Part, has_data};
 use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::completion::with_secrets;
@@ -33,11 +33,11 @@ const JOBS: &str = "/jobs";
 
 /// A link to a store.
 #[derive(Clone, PartialEq)]
-struct Access {
-    actor: ActorName,
+pub(super) struct Access {
+    pub actor: ActorName,
     link: String,
     capability: Capability,
-    provider: ProviderName,
+    pub provider: ProviderName,
     bucket: Option<String>,
     is_shared: bool,
 }
@@ -54,6 +54,16 @@ pub(super) struct Outcome {
     providers: BTreeMap<ProviderName, Option<ProviderRecord>>,
     /// The records with the secrets afterwards.
     secrets: Arc<Desired>,
+}
+
+/// The stores that a change takes actors away from.
+#[derive(Default)]
+pub(super) struct Left {
+    pub data: Vec<LeftData>,
+    /// The links whose stores are empty now. They must [stay empty](super::empty_stores) until the change.
+    pub empty: Vec<Access>,
+    /// Whether one of those links changes itself. During a rollout, each revision then has its own store.
+    pub is_relinked: bool,
 }
 
 /// Data that an actor would no longer reach.
@@ -97,7 +107,7 @@ impl Access {
     }
 
     /// The links of `desired` that `is_affected` selects.
-    fn all(desired: &Desired, is_affected: impl Fn(&Self) -> bool) -> Vec<Self> {
+    pub(super) fn all(desired: &Desired, is_affected: impl Fn(&Self) -> bool) -> Vec<Self> {
         let of_record = |link: &LinkRecord| {
             let LinkRecord {
                 actor,
@@ -120,6 +130,18 @@ impl Access {
 
         let links = desired.links.values().flat_map(|links| links.iter());
         links.flat_map(of_record).flatten().filter(is_affected).collect()
+    }
+
+    /// Identifies the link among those of all actors.
+    pub(super) fn name(&self) -> String {
+        format!("{} {}", self.actor, self.link)
+    }
+
+    pub(super) fn part(&self) -> Part {
+        Part {
+            app: (!self.is_shared).then(|| self.actor.app_name()),
+            bucket: self.bucket.clone(),
+        }
     }
 
     fn is_for_jobs(&self) -> bool {
@@ -269,7 +291,7 @@ impl Outcome {
 
 impl LeftData {
     /// The message for a command that has the flag `--no-copy`. `other_remedy` keeps the data.
-    pub(super) fn text(&self, other_remedy: &str) -> String {
+    fn text(&self, other_remedy: &str) -> String {
         let state = if self.is_silent {
             "The old store does not say whether it is empty"
         } else {
@@ -308,24 +330,44 @@ impl Deployer {
         opened.map_or(Ok(()), |text| Err(DeployError::refused(text)))
     }
 
-    /// Checks that the records of an archive leave no data of the running apps behind.
+    /// Checks that the records of an archive leave no data of the running apps behind. If `follows_at_once`, the import must be the
+    /// next step.
     ///
     /// # Errors
     /// [`DeployError::LeavesData`]
-    pub async fn check_import(&self, archived: Desired) -> Result<(), DeployError> {
+    pub async fn check_import(&self, archived: Desired, follows_at_once: bool) -> Result<(), DeployError> {
         let desired = self.progress().desired;
         let outcome = Outcome::of_import(Arc::new(archived), &desired);
+        self.refuse_left_data(
+            &outcome,
+            &desired,
+            "To keep that store, import a newer archive",
+            follows_at_once,
+        )
+        .await
+    }
 
-        match self
-            .find_left_data(&outcome, &desired, &BTreeSet::new())
-            .await?
-            .first()
-        {
-            Some(left) => Err(DeployError::LeavesData(
-                left.text("To keep that store, import a newer archive"),
-            )),
-            None => Ok(()),
+    /// Rejects `outcome` if it leaves data behind. `remedy` keeps the data. If `holds`, the caller must commit at once.
+    pub(super) async fn refuse_left_data(
+        &self,
+        outcome: &Outcome,
+        desired: &Desired,
+        remedy: &str,
+        holds: bool,
+    ) -> Result<(), DeployError> {
+        let copied = BTreeSet::new();
+        let check = || async {
+            let left = self.find_left_data(outcome, desired, &copied).await?;
+            left.data.first().map_or(Ok(left.empty), |data| {
+                Err(DeployError::LeavesData(data.text(remedy)))
+            })
+        };
+
+        let empty = check().await?;
+        if holds {
+            self.hold_empty_stores(&empty, check()).await?;
         }
+        Ok(())
     }
 
     /// Finds the data that `outcome` leaves behind. The data of the providers in `copied` follows them.
@@ -334,13 +376,13 @@ impl Deployer {
         outcome: &Outcome,
         desired: &Desired,
         copied: &BTreeSet<ProviderName>,
-    ) -> Result<Vec<LeftData>, DeployError> {
+    ) -> Result<Left, DeployError> {
         // The data of `weft dev` and `weft test` is disposable, and these commands have no flag for it.
         if self.context.purpose != Purpose::Service {
-            return Ok(Vec::new());
+            return Ok(Left::default());
         }
 
-        let mut found = Vec::new();
+        let mut found = Left::default();
         let mut judged = Vec::new();
         for access in &outcome.before {
             let successors = outcome.successors(access, desired);
@@ -373,24 +415,26 @@ impl Deployer {
                     record,
                     secrets: desired,
                 };
-                found.extend(self.judge(access, successors[0], old, &fitting).await?);
+                self.judge(access, successors[0], old, &fitting, &mut found)
+                    .await?;
             }
         }
         Ok(found)
     }
 
-    /// Returns what is left behind if `access` goes from the store `old` to one of `candidates`. `next` is named in the message.
+    /// Adds to `found` what is left behind if `access` goes from the store `old` to one of `candidates`. `next` is named in the message.
     async fn judge(
         &self,
         access: &Access,
         next: &Access,
         old: Settings<'_>,
         candidates: &[Settings<'_>],
-    ) -> Result<Option<LeftData>, DeployError> {
+        found: &mut Left,
+    ) -> Result<(), DeployError> {
         let context = &self.context;
         for candidate in candidates {
             if candidate.has_place_of(context, old).await && !candidate.has_other_schema(context, old).await {
-                return Ok(None);
+                return Ok(());
             }
         }
 
@@ -402,26 +446,24 @@ impl Deployer {
             .guards
             .get(&old.record.name)
             .and_then(|guard| guard.gate.clone());
-        let scope = (!access.is_shared).then(|| (access.actor.namespace(), access.actor.app()));
         let has_data = match gate {
-            Some(gate) => timeout(
-                ANSWER_WAIT,
-                has_data(&gate.store(), scope, access.bucket.as_deref()),
-            )
-            .await
-            .ok()
-            .flatten(),
+            Some(gate) => timeout(ANSWER_WAIT, has_data(&gate.store(), &access.part()))
+                .await
+                .ok()
+                .flatten(),
             // A provider that lacks its secret leads to no store.
-            None if old.expanded(context).await.is_none() => Some(false),
+            None if old.expanded(context).await.is_none() => return Ok(()),
             None => None,
         };
         if has_data == Some(false) {
-            return Ok(None);
+            found.empty.push(access.clone());
+            found.is_relinked |= next.provider != access.provider || !next.sees_part_of(access);
+            return Ok(());
         }
 
         for candidate in candidates.iter().filter(|_| has_data.is_some()) {
             if candidate.reaches(context, old).await == Some(true) {
-                return Ok(None);
+                return Ok(());
             }
         }
 
@@ -431,13 +473,14 @@ impl Deployer {
         let can_list = |record: &ProviderRecord| {
             record.backend != OUTSIDE && (record.backend != ACTOR || record.capability != Capability::Sql)
         };
-        Ok(Some(LeftData {
+        found.data.push(LeftData {
             change: describe(access, next, old.record, same_provider.map(|new| new.record)),
             is_silent: has_data.is_none(),
             can_be_copied: same_provider.is_some_and(|new| {
                 can_list(old.record) && can_list(new.record) && new.record.backend != "memory"
             }),
-        }))
+        });
+        Ok(())
     }
 }
 

@@ -15,6 +15,7 @@ use weft_compose::{AppName, LinkTarget, Manifest, ProviderRecord};
 use weft_providers::health::HealthState;
 use weft_runtime::artifact::lazy::LazyComponent;
 
+use super::left_data::Outcome;
 use super::review::{Proposal, Review, Revision};
 use super::start_ups::StartUps;
 use super::{
@@ -282,6 +283,11 @@ impl Deployer {
                     Ok(change)
                 };
 
+                if seen.leaves_empty_stores {
+                    let outcome = Outcome::of_deploy(manifest, &components, &desired);
+                    let remedy = "It was empty when the rollout began, so deploy again";
+                    self.refuse_left_data(&outcome, &desired, remedy, true).await?;
+                }
                 let mut promoted = self.write_new(app, by, true, plan).await?;
                 promoted
                     .warnings

@@ -31,15 +31,8 @@ impl Deployer {
         if !no_copy {
             let desired = self.desired().await?;
             let outcome = Outcome::of_secret(record, &desired);
-            if let Some(left) = self
-                .find_left_data(&outcome, &desired, &Default::default())
-                .await?
-                .first()
-            {
-                return Err(DeployError::LeavesData(left.text(
-                    "To take the data along, put the new address into a second secret, name that secret in the manifest, and run `weft deploy --copy`",
-                )));
-            }
+            let remedy = "To take the data along, put the new address into a second secret, name that secret in the manifest, and run `weft deploy --copy`";
+            self.refuse_left_data(&outcome, &desired, remedy, true).await?;
         }
 
         self.write_secret(&record.name, &record.by, plan).await

@@ -24,15 +24,15 @@ use weft_compose::{AppName, HostName, Manifest, SecretRecord};
 use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::completion::{add_secrets, with_secrets};
-use super::left_data::Outcome;
+use super::left_data::{Access, Left, Outcome};
 use super::outcome::app_index;
 use super::review::{Proposal, Review, Revision};
 use super::schema::Migrated;
 use super::start_ups::StartUps;
 use super::{
     Context, DeployError, DeployOptions, Deployed, Deployer, LOCK_WAIT, Planned, abandoned, buckets, dangers,
-    homes, placements, review, rollouts, routes, size, standbys, start_ups, static_files, stores,
-    surroundings,
+    empty_stores, homes, placements, review, rollouts, routes, size, standbys, start_ups, static_files,
+    stores, surroundings,
 };
 use crate::config::Purpose;
 use crate::desired::Desired;
@@ -82,6 +82,8 @@ struct Draft<'a> {
     homes: BTreeMap<String, HostName>,
     needs_rollout: bool,
     start_ups: StartUps,
+    /// The links that leave an empty store.
+    empty: Vec<Access>,
     at: String,
 }
 
@@ -180,16 +182,18 @@ impl Deployer {
             || self
                 .needs_rollout(manifest, components, &start_ups, &desired, options)
                 .await;
-        let draft = Draft {
+        let mut draft = Draft {
             request,
             desired,
             digests,
             homes,
             needs_rollout,
             start_ups,
+            empty: Vec::new(),
             at: Timestamp::now().to_string(),
         };
-        let mut warnings = self.check_change(&draft).await?;
+        let (mut warnings, empty) = self.check_change(&draft).await?;
+        draft.empty = empty;
         standbys::check_standbys(&self.context, manifest, &draft.desired).await?;
         warnings.extend(buckets::check_buckets(&self.context, manifest, &draft.desired, options).await?);
 
@@ -210,8 +214,9 @@ impl Deployer {
         })
     }
 
-    /// Checks that the commit would accept the change, and that it leaves no data behind. Returns the warnings of a dry run.
-    async fn check_change(&self, draft: &Draft<'_>) -> Result<Vec<String>, DeployError> {
+    /// Checks that the commit would accept the change, and that it leaves no data behind. Returns the warnings of a dry run, and the
+    /// links that leave an empty store.
+    async fn check_change(&self, draft: &Draft<'_>) -> Result<(Vec<String>, Vec<Access>), DeployError> {
         let Draft { desired, homes, .. } = draft;
         let Request {
             manifest,
@@ -225,20 +230,36 @@ impl Deployer {
         };
         let (change, _) = self.context.planned(&manifest.app.value, plan).await?;
         if change.is_empty() || options.no_copy || self.context.purpose != Purpose::Service {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         }
         stores::check_missing_files(&self.context, manifest, homes, desired).await?;
 
         let outcome = Outcome::of_deploy(manifest, components, desired);
-        let left = self.find_left_data(&outcome, desired, &options.copied).await?;
+        let Left {
+            data: left,
+            empty,
+            is_relinked,
+        } = self.find_left_data(&outcome, desired, &options.copied).await?;
         // A plan shows what --copy would do, so it must accept a change that needs that flag.
         match left.iter().find(|left| !(options.dry_run && left.can_be_copied)) {
             Some(left) if options.is_rollback() => Err(DeployError::LeavesData(left.text_for_rollback())),
             Some(left) => Err(DeployError::LeavesData(left.text_for_deploy())),
-            None => Ok(left
-                .iter()
-                .map(|left| format!("the deploy needs a flag: {}", left.text_for_deploy()))
-                .collect()),
+            None => {
+                let has_steps = manifest
+                    .rollout
+                    .as_ref()
+                    .is_some_and(|rollout| !rollout.steps.is_empty());
+                empty_stores::check(
+                    self.context.mesh(),
+                    &empty,
+                    is_relinked && has_steps && change.rollout.is_some(),
+                )?;
+
+                let warnings = left
+                    .iter()
+                    .map(|left| format!("the deploy needs a flag: {}", left.text_for_deploy()));
+                Ok((warnings.collect(), empty))
+            }
         }
     }
 
@@ -314,6 +335,19 @@ impl Deployer {
             let plan = |current: &CurrentApp, foreign: &Claims| {
                 plan_change(self.context.mesh(), &draft, current, foreign)
             };
+            // A rollout leaves the stores only at its end.
+            if !draft.empty.is_empty()
+                && self
+                    .context
+                    .planned(proposal.app, plan)
+                    .await?
+                    .0
+                    .rollout
+                    .is_none()
+            {
+                self.hold_empty_stores(&draft.empty, self.check_change(&draft))
+                    .await?;
+            }
             self.write_reviewed(&proposal, review, true, plan).await?
         };
         drop(prepared.room);
@@ -376,6 +410,7 @@ fn plan_change(
         original_digest: options.digest.as_deref(),
         needs_rollout: draft.needs_rollout,
         is_paused: options.paused,
+        leaves_empty_stores: !draft.empty.is_empty(),
         canary: desired
             .canaries
             .get(&manifest.app.value)

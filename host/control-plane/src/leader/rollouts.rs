@@ -147,7 +147,11 @@ impl Leader {
             .await
         {
             // Trying again would not help.
-            Err(error @ (DeployError::Faults(_) | DeployError::Commit(CommitError::TooLarge { .. }))) => {
+            Err(
+                error @ (DeployError::Faults(_)
+                | DeployError::LeavesData(_)
+                | DeployError::Commit(CommitError::TooLarge { .. })),
+            ) => {
                 let why = weft_compose::text::one_line(
                     &format!("the new revision can't be promoted: {error}"),
                     1_000,
@@ -418,6 +422,7 @@ mod tests {
                 rehearsal: Vec::new(),
                 rehearsal_failure: None,
                 pause_reason: None,
+                leaves_empty_stores: false,
                 digest: String::new(),
                 parts: 1,
                 providers: Vec::new(),

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::StatusCode;
 use serde_json::Value;
 use weft_api::Signature;
-use weft_control_plane::policy::signature::SIGNED;
+use weft_checks::signature::SIGNED;
 use weft_engine::digest::Digest;
 
 use super::registry::Registry;

@@ -362,6 +362,16 @@ pub(crate) async fn migrate_schema(
         .map_err(|why| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "store", why.to_string()))
 }
 
+/// Pauses the writes to an empty store that the leader is about to leave.
+pub(crate) async fn hold_writes(
+    State(admin): State<Admin>,
+    JsonBody(request): JsonBody<api::HoldWrites>,
+) -> Result<Json<api::ops::AnyObject>, Problem> {
+    let held = admin.services.deployer.hold_writes(&request).await;
+    held.map(|()| Json(api::ops::AnyObject::new()))
+        .map_err(|reason| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "store", reason))
+}
+
 /// Deletes an app.
 pub(crate) async fn delete_app(
     State(admin): State<Admin>,

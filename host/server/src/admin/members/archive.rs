@@ -166,7 +166,11 @@ pub(crate) async fn import(
         checked.map_err(|error| Problem::of_change(&error, ""))?;
     }
     if !import.no_copy {
-        let checked = admin.services.deployer.check_import(archived.clone()).await;
+        let checked = admin
+            .services
+            .deployer
+            .check_import(archived.clone(), replaced > 0 && !import.dry_run)
+            .await;
         checked.map_err(|error| Problem::of_change(&error, ""))?;
     }
     let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);

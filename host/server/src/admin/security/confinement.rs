@@ -11,6 +11,7 @@ use http::StatusCode;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use weft_api::Signature;
+use weft_checks::signature;
 use weft_compose::fault::Collector;
 use weft_compose::manifest::ComponentRef;
 use weft_compose::mount::key_of_files;
@@ -19,7 +20,7 @@ use weft_compose::{ActorName, AppName, FaultKind, LinkTarget, Manifest, SecretNa
 use weft_control_plane::deploy::DeployError;
 use weft_control_plane::desired::Desired;
 use weft_control_plane::locks::Locks;
-use weft_control_plane::policy::{Check, signature, totals};
+use weft_control_plane::policy::{Check, totals};
 use weft_control_plane::secret::opened::{name_of, sources_of};
 use weft_engine::digest::Digest;
 

@@ -1,0 +1,122 @@
+//! A change may leave an empty store without a flag, but no acknowledged write stays behind in that store.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use weft_servers::Redis;
+
+use crate::support::apps::component;
+use crate::support::guests::KV;
+use crate::support::lattice::Lattice;
+use crate::support::{AppFile, Weft, assert_has};
+
+/// An app whose actor has the `link`. The provider `one` has the `backend`.
+fn app(link: &str, backend: &str, more: &str) -> AppFile {
+    AppFile::new(&format!(
+        "{{ apiVersion: weft/v1, name: shop, routes: [{{ actor: web }}],
+           actors: {{ web: {{ component: {}, links: {{ wasi:keyvalue: {{ {link} }} }} }} }},
+           providers: {{ one: {{ backend: {backend} }}, two: {{ backend: redb }} }}, {more} }}",
+        component(KV)
+    ))
+}
+
+fn on_redis(redis: &Redis, database: u32) -> String {
+    format!("redis, config: {{ url: '{}/{database}' }}", redis.url())
+}
+
+/// Begins a request on `host` before `change`, and lets it write afterwards. Returns the response.
+async fn write_across(host: &Weft, change: impl Future) -> String {
+    let mut stream = TcpStream::connect(host.http).await.unwrap();
+    let head = "PUT /default/key HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 4\r\n\r\nla";
+    host.wait_until_idle().await;
+    stream.write_all(head.as_bytes()).await.unwrap();
+    host.wait_until_live(1).await;
+
+    change.await;
+    stream.write_all(b"te").await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+#[tokio::test]
+async fn request_from_before_the_change_cannot_write_to_the_store_that_was_left() {
+    let redis = Redis::start();
+    let first = app("provider: one", "redb", "");
+    let host = Weft::app(&first, &[]);
+
+    for next in [
+        app("provider: two", "redb", ""),
+        app("provider: one, bucket: other", "redb", ""),
+        app("provider: one, shared: true", "redb", ""),
+        app("provider: one", &on_redis(&redis, 0), ""),
+    ] {
+        let response = write_across(&host, host.cli(&["deploy", &next.arg()])).await;
+        assert_has(&response, "nothing was written");
+
+        // Each store takes writes as soon as a link leads to it.
+        for back in [Some(&first), None] {
+            assert_eq!(host.send("PUT", "/default/key", "new").await.status, 200);
+            assert_eq!(host.send("DELETE", "/default/key", "").await.status, 200);
+            if let Some(back) = back {
+                host.cli(&["deploy", &back.arg()]).await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn rollout_is_promoted_only_while_the_store_that_it_leaves_is_empty() {
+    let host = Weft::app(&app("provider: one", "redb", ""), &[]);
+    let with_steps = app("provider: two", "redb", "rollout: { steps: [50%] }");
+    assert_has(
+        &host.cli_fails(3, &["deploy", &with_steps.arg()]).await,
+        "both revisions get calls",
+    );
+
+    let next = app("provider: two", "redb", "");
+    host.cli(&["deploy", &next.arg(), "--paused"]).await;
+    assert_eq!(host.send("PUT", "/default/key", "kept").await.status, 200);
+    assert_has(
+        &host.cli_fails(3, &["rollout", "promote", "shop"]).await,
+        "The old store has data",
+    );
+    host.cli(&["rollout", "resume", "shop"]).await;
+    host.cli_until(&["get", "rollouts"], "failed").await;
+    assert_eq!(host.get("/default/key").await.text(), "kept");
+
+    assert_eq!(host.send("DELETE", "/default/key", "").await.status, 200);
+    host.cli(&["deploy", &next.arg(), "--paused"]).await;
+    host.cli(&["rollout", "promote", "shop"]).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn first_write_on_another_host_is_refused_or_kept_whenever_it_comes() {
+        let redis = Redis::start();
+        let on = |database| app("provider: one", &on_redis(&redis, database), "");
+        let lattice = Lattice::of(2).await;
+        let (leader, other) = (&lattice.hosts[0], &lattice.hosts[1]);
+        lattice.deploy(&on(0)).await;
+
+        let response = write_across(other, leader.cli(&["deploy", &on(1).arg()])).await;
+        assert_has(&response, "nothing was written");
+
+        for round in 2..12 {
+            let next = on(round);
+            let write = async {
+                tokio::time::sleep(Duration::from_millis(12 * u64::from(round - 2))).await;
+                other.send("PUT", "/default/key", "first").await
+            };
+            let deploy = ["deploy", &next.arg()];
+            let (deployed, written) = tokio::join!(leader.try_cli(&deploy), write);
+
+            let is_read = leader.get("/default/key").await.status == 200;
+            assert_eq!(written.status == 200, is_read, "round {round}: {deployed:?}");
+            assert_eq!(leader.send("DELETE", "/default/key", "").await.status, 200);
+        }
+    }
+}
