@@ -84,6 +84,20 @@ impl Mysql {
         }
     }
 
+    /// Starts the server again as a replica would run, which refuses all writes.
+    ///
+    /// # Panics
+    /// If the server does not start.
+    pub fn restart_read_only(&mut self) {
+        let script = if self.is_mariadb {
+            "REVOKE READ_ONLY ADMIN ON *.* FROM app;\nSET GLOBAL read_only = ON;\n"
+        } else {
+            "SET GLOBAL super_read_only = ON;\n"
+        };
+        fs::write(self.folder.path().join("start.sql"), script).unwrap();
+        self.restart();
+    }
+
     /// Starts the server again, with its data and its port.
     pub fn restart(&mut self) {
         self.stop();

@@ -370,10 +370,35 @@ mod services {
         let server = Mysql::start();
         let backends = Backends::start(&Mysql::backend(), server.port(), "").await;
 
-        let refused = backends
-            .sql(&server.new_url(), 1)
-            .query("SELECT 1", Vec::new(), None)
-            .await;
-        assert_has(&refused.unwrap_err().to_string(), "UnknownIssuer");
+        for query in [
+            "",
+            "?ssl-mode=PREFERRED",
+            "?ssl-mode=REQUIRED",
+            "?sslMode=VERIFY_IDENTITY",
+        ] {
+            let refused = backends
+                .sql(&(server.new_url() + query), 1)
+                .query("SELECT 1", Vec::new(), None)
+                .await;
+            assert_has(&refused.unwrap_err().to_string(), "UnknownIssuer");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_to_a_former_primary_is_not_used_again() {
+        let mut server = Mysql::start();
+        server.restart_read_only();
+        let backends = Backends::of(&server).await;
+        let database = &*backends.sql(&(server.new_url() + "?ssl-mode=REQUIRED"), 1);
+
+        let before = row(database, "SELECT connection_id()").await;
+        assert_eq!(row(database, "SELECT connection_id()").await, before);
+
+        let refused = database.execute("CREATE TABLE t (n INT)", Vec::new(), None).await;
+        assert!(
+            matches!(refused, Err(SqlError::Unavailable { .. })),
+            "{refused:?}"
+        );
+        assert_ne!(row(database, "SELECT connection_id()").await, before);
     }
 }
