@@ -43,6 +43,7 @@ const POLYFILLS = [
   ["polyfills/context.ts", matches(/AsyncLocalStorage/)],
   ["polyfills/timer-objects.ts", matches(/\.(unref|refresh|hasRef)(\?\.)?\(/)],
   ["polyfills/node-version.ts", matches(/\bprocess\d*\.(versions\.node|version)\.\w/)],
+  ["polyfills/proxies.ts", matches(/\btypes\d*\.isProxy\(/)],
   ["polyfills/caches.ts", needsGlobal("caches")],
   ["polyfills/normalize.ts", matches(/\.normalize\((\)|"NF|\w+\))/)],
   ["polyfills/collation.ts", matches(/\blocaleCompare\b|\.toLocale(Lower|Upper)Case\([^)]/)],

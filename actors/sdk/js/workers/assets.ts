@@ -53,7 +53,8 @@ async function responseOf(request: Request, url: URL, { status, file, location }
     const [type, etag] = [mime.getType(file), `"${await digestOf("MD5", bytes)}"`];
     if (type) headers.set("content-type", type.startsWith("text/") ? `${type}; charset=utf-8` : type);
     headers.set("etag", etag);
-    if (!request.headers.has("authorization")) headers.set("cache-control", "public, max-age=0, must-revalidate");
+    if (status === 404) headers.set("cache-control", "no-store");
+    else if (!request.headers.has("authorization")) headers.set("cache-control", "public, max-age=0, must-revalidate");
     if (request.headers.get("if-none-match")?.includes(etag)) status = 304;
   }
   applyHeaders(url, headers);
