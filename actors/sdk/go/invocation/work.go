@@ -147,6 +147,13 @@ func EndStartUp() {
 
 	ofStartUp.goroutines, ofStartUp.busy = runtime.NumGoroutine(), runnableGoroutines()
 
+	if owner := ownerOfTimer(); owner != "" {
+		panic(owner + " leaves a timer in the start-up, which would never fire: use a schedule, or set the timer in a handler")
+	}
+	if nextTimer() != 0 {
+		report.SendToWeft(`{"dropped":"timer"}`)
+	}
+
 	// These timers would become overdue in the saved memory, and then fire in each invocation.
 	for _, entry := range slices.Clone(allTimers.heap) {
 		if entry.timer.state&stopped == 0 && entry.timer.when != 0 {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"sync"
 	"time"
 
 	"weft/kv"
@@ -23,8 +24,28 @@ func main() {
 	if os.Getenv("MODE") == "write" {
 		go kv.Default.Set("a", []byte("b"))
 	}
-	time.AfterFunc(time.Millisecond, func() { fmt.Println("the actor starts again") })
+	leaveTimer(os.Getenv("MODE"))
 	http.HandleFunc("/", handle)
+}
+
+func leaveTimer(mode string) {
+	again := func() { fmt.Println("the actor starts again") }
+
+	switch mode {
+	case "function":
+		time.AfterFunc(time.Second, again)
+	case "sleep":
+		go time.Sleep(time.Second)
+	case "ticker":
+		go func() {
+			for range time.Tick(time.Second) {
+			}
+		}()
+	case "package":
+		// The function of this timer belongs to the package sync.
+		time.AfterFunc(100*time.Millisecond, sync.OnceFunc(again))
+		go func() { <-make(chan int) }()
+	}
 }
 
 func handle(w http.ResponseWriter, r *http.Request) {

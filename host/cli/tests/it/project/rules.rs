@@ -118,6 +118,28 @@ routes: [{{ actor: api }}]",
         );
     }
 
+    async fn start_up_in_go_leaves_no_timer(&self) {
+        for mode in ["function", "sleep", "ticker"] {
+            let refused = self
+                .weft
+                .try_cli(&["deploy", &self.manifest(mode, "").arg()])
+                .await;
+            assert!(!refused.status.success(), "{mode}");
+            assert_has(
+                &String::from_utf8_lossy(&refused.stderr),
+                "leaves a timer in the start-up",
+            );
+        }
+
+        self.weft
+            .cli(&["deploy", &self.manifest("package", "").arg()])
+            .await;
+        self.post("/later", "200").await;
+        self.weft.wait_for_log("fired after 200").await;
+        assert_has(&self.weft.log(), "a timer will not fire");
+        assert!(!self.weft.log().contains("the actor starts again"));
+    }
+
     async fn timers_fire_and_endless_work_is_not_awaited(&self) {
         self.deploy("limits: { concurrency: 1 }").await;
         for (path, body) in [("/later", "1500"), ("/endless", ""), ("/later", "1501")] {
@@ -213,6 +235,11 @@ mod languages {
         suite.start_up_does_not_write().await;
         suite.failed_start_up_names_its_line(file).await;
         suite.check_work_after_the_response().await;
+
+        if language == "go" {
+            let suite = Suite::new(&project.0.path().join("build/api.wasm")).await;
+            suite.start_up_in_go_leaves_no_timer().await;
+        }
     }
 
     #[tokio::test]
