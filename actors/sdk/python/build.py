@@ -32,6 +32,8 @@ WORLD = "weft-actor"
 # The second step fails with these lines if top-level code needs a setting, or if the first step has missed one.
 NEEDS_SETTINGS = "weft: the top-level code needs settings"
 MISSED_EARLY = "weft: a package has read these variables too early: "
+# The actor's Python fails with this line when it has checked the sources.
+CHECKED = re.compile(r'weft: the check has found (null|".*")')
 # The second step prints this line if top-level code has used its own default of a variable.
 MISSED_VARIABLES = re.compile(r"^weft: (missed-variables .*)\n?", re.MULTILINE)
 
@@ -225,12 +227,44 @@ def with_notes(component: bytes, lines: list[str]) -> bytes:
     return component + bytes([0, *(part | 0x80 for part in first), last]) + section
 
 
+def preinitialize(program: str, cache: Path, app: dict[str, Any]) -> subprocess.CompletedProcess[str]:
+    """Runs the second step, which writes actor.wasm in `cache`."""
+    (cache / "app.pickle").write_bytes(pickle.dumps(app, protocol=4))
+    files = (str(cache / name) for name in ("interpreter.wasm", "app.pickle", "actor.wasm"))
+    return subprocess.run([program, "preinitialize", *files], stderr=subprocess.PIPE, text=True)
+
+
+def is_readable(source: bytes) -> bool:
+    try:
+        ast.parse(source)
+    except (SyntaxError, ValueError):
+        return False
+    return True
+
+
+def subject_of_check(actor: str, own: Layout) -> tuple[str, dict[str, bytes], list[str], str | None]:
+    """Returns the arguments of the check for state in memory."""
+
+    # The files of an existing project are in the actor's folder only within the component.
+    def shown(path: Path) -> str:
+        return str(path.relative_to(actor) if own.app else path)
+
+    sources = {shown(file): text for file, text in own.sources().items()}
+    factory = own.app.removesuffix("()") if own.app and own.app.endswith("()") else None
+    return actor, sources, [shown(Path(root)) for root in own.path], factory
+
+
+def check_in_actor(program: str, cache: Path, subject: object) -> None:
+    """Lets the actor's Python check sources that are too new for this one."""
+    output = preinitialize(program, cache, {"check": subject}).stderr
+    if fault := json.loads(found[1]) if (found := CHECKED.search(output)) else output:
+        fail(fault)
+
+
 def load(program: str, cache: Path, app: dict[str, Any]) -> str | None:
     """Writes the component. Returns the output instead if it asks for another attempt."""
     output = cache / "actor.wasm"
-    (cache / "app.pickle").write_bytes(pickle.dumps(app, protocol=4))
-    command = [program, "preinitialize", str(cache / "interpreter.wasm"), str(cache / "app.pickle"), str(output)]
-    done = subprocess.run(command, stderr=subprocess.PIPE, text=True)
+    done = preinitialize(program, cache, app)
     if done.returncode != 0 and (NEEDS_SETTINGS in done.stderr or MISSED_EARLY in done.stderr):
         return done.stderr
 
@@ -280,9 +314,11 @@ def build(actor: str, main: str | None) -> None:
     own = layout.of_existing(actor, main) if main else layout.of_weft(actor)
     if main:
         layout.warn_of_dotenv(settings.get("variables", []))
-    state.check(actor, own)
-
     sources, own_modules = own.sources(), own.own_modules()
+    subject, is_checked_here = subject_of_check(actor, own), all(map(is_readable, sources.values()))
+    if is_checked_here and (fault := state.fault_of(*subject)):
+        fail(fault)
+
     imports = [found for file, text in sources.items() for found in imports_of(file, text)]
     imports = [found for found in imports if found.module.split(".")[0] not in own_modules]
     roots = {found.module.split(".")[0] for found in imports}
@@ -307,6 +343,8 @@ def build(actor: str, main: str | None) -> None:
     if not (cache / key).exists():
         build_interpreter(actor, cache, environment, interpreter)
         (cache / key).touch()
+    if not is_checked_here:
+        check_in_actor(program, cache, subject)
 
     late = [(found.module, found.place, found.is_guess) for found in imports if found.is_in_function]
     late += [(module, "", True) for module in modules if module.startswith("weft_sdk.")]

@@ -22,7 +22,7 @@ from componentize_py_types import Err
 from weft_sdk import _host
 from weft_sdk import _report as _report_to_host
 
-from . import exports, image, patches, settings, values, warm
+from . import django_cache, exports, image, patches, settings, values, warm
 
 # Modules that the standard library imports at their first use. A call would compile them again each time.
 LATE_MODULES = "_colorize _strptime ast calendar email.parser email.policy glob linecache pathlib stringprep zoneinfo"
@@ -35,6 +35,8 @@ SPARE_LEN = 4 << 20
 # build.py tries again after these errors.
 NEEDS_SETTINGS = "weft: the top-level code needs settings"
 MISSED_EARLY = "weft: a package has read these variables too early: "
+# build.py gets the result of its check after these words, if its own Python cannot read the sources.
+CHECKED = "weft: the check has found "
 
 _output = io.BytesIO()
 _finalize = weakref.finalize
@@ -175,17 +177,27 @@ def _run_app(main: str, app_name: str | None, late: list[tuple[str, str, bool]])
         app = _serving(app, app_name)
     exports.connect(app)
     warm.warm_app(app)
+    django_cache.check()
+
+
+def _random_value(place: str, effect: str) -> str:
+    remedy = "read keys from secrets, and take other values in a handler"
+    return f"{place}: top-level code takes a random value, which would {effect}: {remedy}"
 
 
 def _start_up(run_app: Callable[[], None]) -> None:
     _host.is_starting = True
+    needs = settings.Needs()
     try:
-        run_app()
+        with settings.watching_random_values(needs, _report_to_host.own_files):
+            run_app()
     finally:
         sys.stdout.flush()
         sys.stderr.flush()
         _host.is_starting = False
 
+    if needs.place_of_random_value:
+        raise RuntimeError(_random_value(needs.place_of_random_value, "be new in each call"))
     gc.collect()
     gc.freeze()
 
@@ -217,6 +229,9 @@ def load(pickled: bytes) -> str:
     vars(weakref)["finalize"] = _finalize
     sys.addaudithook(image.refuse_real_files)
     app = pickle.loads(pickled)
+    if "check" in app:
+        raise Err(f"{CHECKED}{json.dumps(importlib.import_module('weft_build.state').fault_of(*app['check']))}")
+
     named = app["settings"].get("variables", [])
     if missed := settings.missed_among(named):
         raise Err(MISSED_EARLY + " ".join(missed))
@@ -239,10 +254,8 @@ def load(pickled: bytes) -> str:
     if failure:
         raise Err(f"the top-level code of {app['actor']} failed:\n{output}{_report(failure)}".rstrip())
     if needs.place_of_random_value:
-        raise Err(
-            f"{output}{needs.place_of_random_value}: top-level code takes a random value, which would be stored in the "
-            "component and be the same in every call: read keys from secrets, and take other values in a handler"
-        )
+        effect = "be stored in the component and be the same in every call"
+        raise Err(output + _random_value(needs.place_of_random_value, effect))
 
     image.is_building = _host.is_starting = False
     gc.collect()

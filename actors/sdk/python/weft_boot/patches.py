@@ -5,6 +5,7 @@ import functools
 import importlib
 import io
 import operator
+import os
 import re
 import sys
 import types
@@ -172,6 +173,13 @@ def _urllib(request: Any) -> None:
     request.HTTPSHandler = type("HTTPSHandler", (request.HTTPHandler,), {"__init__": init})
 
 
+def _check_verify(owner: str, verify: object) -> None:
+    """A package's file has public authorities. With any other file, the code wants to trust fewer servers."""
+    is_file = isinstance(verify, str | os.PathLike)
+    refuse(owner, {"verify": is_file and not re.match(r"/\d+/", str(verify))}, _BY_HOST)
+    warn_of_ignored(owner, {"verify": verify is False}, _BY_HOST)
+
+
 def _requests(adapters: Any) -> None:
     import http.client
 
@@ -208,7 +216,7 @@ def _requests(adapters: Any) -> None:
     def send(adapter: Any, outgoing: Any, stream: bool = False, timeout: Any = None, *_: Any, **options: Any) -> Any:
         proxy = adapters.select_proxy(outgoing.url, options.get("proxies"))
         refuse("requests", {"cert": options.get("cert"), "proxies": proxy}, _BY_HOST)
-        warn_of_ignored("requests", {"verify": options.get("verify", True) is not True}, _BY_HOST)
+        _check_verify("requests", options.get("verify", True))
 
         retries, body = adapter.max_retries, _whole(outgoing.body)
         while True:
@@ -258,7 +266,7 @@ def _httpx(httpx: Any) -> None:
     def init(_: object, verify: object = True, *__: object, **options: object) -> None:
         refused = ("cert", "local_address", "proxy", "retries", "uds")
         refuse("httpx", {name: options.get(name) for name in refused}, _BY_HOST)
-        warn_of_ignored("httpx", {"verify": verify is not True}, _BY_HOST)
+        _check_verify("httpx", verify)
 
     common = {"__init__": init}
     blocking = type("HTTPTransport", (httpx.BaseTransport,), {**common, "handle_request": handle})

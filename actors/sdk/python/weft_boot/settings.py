@@ -5,10 +5,12 @@ import os
 import random
 import sys
 import traceback
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Container, Iterator
 from typing import Any
 
 import componentize_py_runtime
+
+from weft_sdk import _host
 
 from . import image
 
@@ -102,7 +104,7 @@ class Needs:
         return self.has_asked_for_setting or has_files and bool(folders) or bool(self.unnamed) and is_worth_waiting
 
 
-def _own_caller(own_files: Collection[str]) -> str | None:
+def _own_caller(own_files: Container[str]) -> str | None:
     """The project's line that takes a random value, either itself or through a package's function for keys."""
     is_for_package = is_for_key = False
 
@@ -119,13 +121,13 @@ def _own_caller(own_files: Collection[str]) -> str | None:
 
 
 @contextlib.contextmanager
-def _watching_random_values(needs: Needs, own_files: Collection[str]) -> Iterator[None]:
+def watching_random_values(needs: Needs, own_files: Container[str]) -> Iterator[None]:
     """Code that keeps one of the replaced functions later calls the real function."""
 
     def watched(real: Callable[..., Any], is_secure: bool) -> Callable[..., Any]:
         def function(*args: Any, **options: Any) -> Any:
             is_constant = real is seed and args[1:2] not in ((), (None,))
-            if image.is_building and not is_constant:
+            if _host.is_starting and not is_constant:
                 needs.has_taken_random_bytes |= is_secure
                 needs.place_of_random_value = needs.place_of_random_value or _own_caller(own_files)
             return real(*args, **options)
@@ -183,7 +185,7 @@ def without_host(own_files: Collection[str], named: Collection[str]) -> Iterator
     real_call = componentize_py_runtime.call_import
     componentize_py_runtime.call_import, environ.setdefault = call_import, set_default
     try:
-        with _watching(on_miss), _watching_random_values(needs, own_files):
+        with _watching(on_miss), watching_random_values(needs, own_files):
             yield needs
     finally:
         componentize_py_runtime.call_import = real_call

@@ -9,9 +9,7 @@ import ast
 from collections import defaultdict
 from pathlib import Path
 
-from . import fail
 from .late_timers import is_late_timer
-from .layout import Layout
 from .syntax import GENERATORS, Element, Function, Literal, Program, name_of
 
 MARK = "weft: disposable"
@@ -199,24 +197,20 @@ def lost_state(sources: dict[Path, bytes], roots: list[str], factory: str | None
     return list(found.values()), ["{}:{}".format(*place_of(node)) for node in timers]
 
 
-def check(actor: str, own: Layout) -> None:
-    # The files of an existing project are in the actor's folder only within the component.
-    def shown(path: Path) -> Path:
-        return path.relative_to(actor) if own.app else path
-
-    sources = {shown(file): text for file, text in own.sources().items()}
-    factory = own.app.removesuffix("()") if own.app and own.app.endswith("()") else None
-    found, timers = lost_state(sources, [str(shown(Path(root))) for root in own.path], factory)
+def fault_of(actor: str, sources: dict[str, bytes], roots: list[str], factory: str | None) -> str | None:
+    """Returns why the build fails. Call it in a Python that can read all sources that the actor's Python can read."""
+    found, timers = lost_state({Path(file): text for file, text in sources.items()}, roots, factory)
 
     if timers:
-        fail(
+        return (
             f"{timers[0]}: this timer would never fire, because an invocation waits only for the timers that are due "
             "within a minute: use a job with a delay, or a key with a TTL"
         )
 
     if listed := "".join(f"\n  - {line}" for line in found[:LISTED_MAX] + ["and others"] * (len(found) > LISTED_MAX)):
-        fail(
+        return (
             f"{actor} keeps state in memory, but each request begins with the values that the top-level code has left:"
             f"{listed}\nKeep such state in a key-value store or in a database. If a value may be lost, as a cache may, "
             f"add the comment `# {MARK}` to its line."
         )
+    return None

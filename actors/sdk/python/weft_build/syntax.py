@@ -5,7 +5,6 @@ What a package creates is unknown, and is `None` here.
 """
 
 import ast
-import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -65,9 +64,8 @@ class Program:
     def _add_module(self, file: Path, source: bytes, roots: list[str]) -> None:
         try:
             module = ast.parse(source)
-        except (SyntaxError, ValueError) as error:
-            reason = f"this Python cannot read it ({error}): build with the actor's version of Python"
-            print(f"warning: {file} is not checked for state in memory, because {reason}", file=sys.stderr)
+        except (SyntaxError, ValueError):
+            # The actor's Python cannot run this file either.
             return
 
         self.files[module] = file

@@ -50,6 +50,11 @@ test("requests repeats a request as often as its adapter says, and a POST only o
   assert.deepEqual([await ask("GET", 1), count], ["RetryError", 2]);
 });
 
+test("requests refuses the project's own authorities, because the host would trust others too", async () => {
+  assert.equal(await textOf("/plain?verify=ca.pem"), "ValueError");
+  assert.equal(await textOf("/plain?verify=public"), "ConnectionError");
+});
+
 test("that store forgets the requests that the limiter skips", async () => {
   const statuses = [];
   for (const status of [200, 200, 200, 401, 401, 200]) {

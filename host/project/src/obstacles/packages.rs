@@ -5,6 +5,7 @@ use super::{Obstacles, Runtime, Subject};
 const SCHEDULES: &str = "needs a process that keeps running: use the manifest's `schedules`";
 const JOBS: &str = "needs a process that keeps running: use jobs";
 const CACHE: &str = "keeps its entries in memory, which starts empty in each request: use a key-value store";
+const METRICS: &str = "measures a process, but each request has its own memory: use the host's metrics";
 const FILES: &str = "writes files, which an actor cannot: use a blob store, or Postgres";
 
 /// The names of a row are separated by spaces.
@@ -30,7 +31,7 @@ const OF_NODE: [(&str, &str); 15] = [
         "keeps connections in memory: use @weft/sdk/push",
     ),
     (
-        "node-cache lru-cache memory-cache apicache memorystore @fastify/caching",
+        "node-cache lru-cache memory-cache apicache memorystore cache-manager @nestjs/cache-manager @fastify/caching",
         CACHE,
     ),
     (
@@ -61,7 +62,7 @@ const OF_NODE: [(&str, &str); 15] = [
     ),
     (
         "@fastify/under-pressure prom-client express-prom-bundle fastify-metrics",
-        "measures a process, but each request has its own memory: use the host's metrics",
+        METRICS,
     ),
 ];
 const NEED_SOCKETS: &str = "amqplib ioredis kafkajs mysql mysql2 nodemailer postgres redis @fastify/redis";
@@ -69,7 +70,7 @@ const NEED_SOCKETS: &str = "amqplib ioredis kafkajs mysql mysql2 nodemailer post
 const ORMS: &str = "sequelize sequelize-typescript typeorm knex";
 const DRIVERS: [&str; 5] = ["pg", "sqlite3", "better-sqlite3", "mysql", "mysql2"];
 
-const OF_PYTHON: [(&str, &str); 13] = [
+const OF_PYTHON: [(&str, &str); 14] = [
     ("apscheduler flask_apscheduler schedule", SCHEDULES),
     ("celery rq arq dramatiq huey", JOBS),
     (
@@ -106,6 +107,10 @@ const OF_PYTHON: [(&str, &str); 13] = [
         "keeps connections in memory: use weft_sdk.push",
     ),
     ("cachetools aiocache", CACHE),
+    (
+        "prometheus_client prometheus_flask_exporter prometheus_fastapi_instrumentator",
+        METRICS,
+    ),
     (
         "distutils imp cgi crypt imghdr pipes asyncore",
         "is not part of the actor's Python 3.15: use its replacement",

@@ -44,7 +44,7 @@ const STATEFUL: [Stateful; 9] = [
         store: Some(include_str!("stores/fastify.txt")),
     },
     Stateful {
-        packages: "flask_limiter slowapi",
+        packages: "flask_limiter limits slowapi",
         reason: LIMITER,
         option: r"(?s)\bweft://|\bSTORAGE_SCHEME\b.*\bstorage_uri\b",
         store: Some(include_str!("stores/python.txt")),
@@ -87,8 +87,9 @@ const STATEFUL: [Stateful; 9] = [
     },
 ];
 
-static STORE_IN_MEMORY: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r#"\bnew\s+[\w.]*(MemoryStore|RateLimiterMemory)\b|['"]memory://"#));
+static STORE_IN_MEMORY: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(r#"\bnew\s+[\w.]*(MemoryStore|RateLimiterMemory)\b|\bMemoryStorage\(|['"]memory://"#)
+});
 /// Matches a store that depends on a condition, such as a variable that the actor may lack.
 static OPTIONAL_STORE: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"\b(store|redis)\s*:[^,]*\b(undefined|null)\b"));

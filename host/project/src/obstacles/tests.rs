@@ -161,6 +161,7 @@ fn a_limiter_is_found_however_it_is_imported_and_configured() {
     assert_marked(NODE, &format!("\n== server.js\n{with_store}"));
 
     for code in [
+        "from limits.storage import MemoryStorage  # !\nMemoryStorage()",
         "try:\n    import slowapi  # !\nexcept ImportError:\n    pass",
         "import_module(name)\n== views/login.py\nimport slowapi  # !\n== venv/lib/site-packages/a.py\nimport flask_limiter",
     ] {

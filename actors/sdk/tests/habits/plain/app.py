@@ -29,9 +29,18 @@ def ask(method: str, port: str, retries: int) -> str:
         return type(error).__name__
 
 
+def ask_with_authorities(file: str) -> str:
+    try:
+        return str(requests.get("http://127.0.0.1:1", verify=requests.certs.where() if file == "public" else file))
+    except (ValueError, requests.RequestException) as error:
+        return type(error).__name__
+
+
 async def app(request: Request) -> Response:
     if port := request.query.get("port"):
         return Response(ask(request.query["method"], port, int(request.query["retries"])))
+    if file := request.query.get("verify"):
+        return Response(ask_with_authorities(file))
     if request.query.get("hash"):
         return Response(PasswordHelper().hash("secret"))
     if key := request.query.get("read"):

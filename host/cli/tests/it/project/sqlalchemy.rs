@@ -66,7 +66,7 @@ async fn job_after_a_read_is_kept_unless_its_session_writes_or_fails() {
         cp '{}/tests/sqlalchemy/jobs.py' api/app.py
         mkdir -p wit/deps; echo 'package test:jobs; interface later {{ run: func(name: string); }}' >wit/deps/jobs.wit
         sed -i 's|^world .* {{|& import test:jobs/later; export test:jobs/later;|' wit/api.wit
-        sed -i 's|^    links:|&\\n      test:jobs/later: {{ actor: api, queue: db }}|' app.yaml; weft build",
+        sed -i 's|^    links:|&\\n      test:jobs/later: {{ actor: api, queue: sql }}|' app.yaml; weft build",
         env!("CARGO_MANIFEST_DIR")
     ));
 

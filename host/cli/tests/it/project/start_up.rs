@@ -26,6 +26,7 @@ export default new Hono()
 const FLASK: &str = r#"
 import os, random, uuid
 import flask
+from werkzeug.security import gen_salt
 from weft_sdk import kv, secrets
 
 app = flask.Flask(__name__)
@@ -33,7 +34,7 @@ app.config["COLOR"] = "the default"
 app.config.from_prefixed_env()
 KEY = secrets.get("key")
 print("the actor starts")
-MODES = {"pool": lambda: os.urandom(64).hex(), "write": lambda: kv.open().set("a", "b")}
+MODES = {"pool": lambda: gen_salt(16), "key": lambda: os.urandom(16), "write": lambda: kv.open().set("a", "b")}
 OWN = MODES.get(os.environ["MODE"], str)()
 
 @app.get("/")
@@ -184,10 +185,22 @@ mod languages {
         assert!(!is_deployed, "{output}");
         assert_has(&output, "attempts a write (wasi:keyvalue/store.set)");
 
-        served
-            .assert_repeated("pool", "takes 64 secure random bytes")
-            .await;
+        let (is_deployed, output) = served.deploy("key").await;
+        assert!(!is_deployed, "{output}");
+        assert_has(&output, "api/app.py:12: top-level code takes a random value");
+
+        served.assert_repeated("pool", "secure random bytes").await;
         assert_ne!(served.answer().await["own"], served.answer().await["own"]);
+
+        // The Python that runs the build may be too old for this import.
+        served.project.write(
+            "app/api/app.py",
+            "lazy import json\nseen = []\ndef app(request): seen.append(1)\n",
+        );
+        assert_has(
+            &served.project.fails("cd app; weft build"),
+            "api/app.py:2: `seen` is changed at api/app.py:3",
+        );
 
         for value in [
             "secrets.token_hex()",

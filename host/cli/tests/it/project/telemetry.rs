@@ -271,8 +271,8 @@ import ("fmt"; "net/http")
 func main() { http.HandleFunc("GET /shelves/{shelf}/items/{id}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "found") }) }
 END"#;
 
-async fn check_route(language: &str, source: &str, route: &str) {
-    let (_project, component) = build(language, source);
+async fn check_route(language: &str, source: &str, route: &str) -> Folder {
+    let (project, component) = build(language, source);
     let collector = TestCollector::start().await.unwrap();
     let weft = serve(&[("api", &component)], &collector.endpoint());
     for path in ["/shelves/a/items/1", "/shelves/b/items/2"] {
@@ -296,6 +296,7 @@ async fn check_route(language: &str, source: &str, route: &str) {
             (Some(2), format!("GET {route}").into())
         ]
     );
+    project
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -309,6 +310,10 @@ async fn sdk_reports_the_route_of_each_framework() {
     )
     .await;
     check_route("python", STARLETTE, "/shelves/{shelf}/items/{id}").await;
-    check_route("python", DJANGO, "/shelves/<shelf>/items/<int:id>").await;
     check_route("go", GO, "/shelves/{shelf}/items/{id}").await;
+
+    // This project is expensive to build, so it also serves for the check of Django's cache.
+    let django = check_route("python", DJANGO, "/shelves/<shelf>/items/<int:id>").await;
+    let in_cache = "echo \"SESSION_ENGINE = 'django.contrib.sessions.backends.cache'\" >>api/mysite/settings.py; weft build";
+    assert_has(&django.fails(in_cache), "so no login lasts");
 }
