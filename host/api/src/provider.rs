@@ -286,7 +286,7 @@ pub struct CancelledMove {
 pub struct HoldWrites {
     /// Full name of the provider.
     pub provider: String,
-    /// The links that the change takes away, each as the full name of the actor, a space, and the name of the link.
+    /// The links that the change takes away, each as the full name of the actor, a space, and the name of the link. An empty list ends the pause.
     pub links: Vec<String>,
     /// The index of the control store at which the change was checked.
     pub index: u64,

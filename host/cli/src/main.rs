@@ -20,8 +20,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use weft_control_plane::command::child;
 use weft_engine::component::compile::{CHILD_REFUSES, run_child};
+use weft_providers::process::child;
 
 use self::args::ProfileArg;
 use self::commands::deploy::{artifacts, delete, link, plan, push, revision, rollout, secret};

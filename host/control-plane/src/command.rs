@@ -4,16 +4,13 @@
 //! is reported as a condition. Manifests can only name programs in the folder that the operator gives with
 //! `--allow-commands`; without that flag, nothing is started.
 //!
-//! Each program runs under `weft supervise` ([`child`]), which stops the program when this host exits for any reason.
+//! Each program runs under `weft supervise` ([`weft_providers::process::child`]), which stops the program when this host exits for any reason.
 //! [`secrets`] decrypts the secrets in the program's environment.
 //!
 //! The process of a store ends before its successor starts, because it may hold a lock on its data. The process of a custom
-//! or messaging provider keeps serving until its successor passes a health check ([`serving`]), even on another host.
+//! or messaging provider keeps serving until its successor passes a health check ([`Serving`]), even on another host.
 
-pub mod child;
-mod lines;
 mod secrets;
-mod serving;
 mod task;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,10 +33,10 @@ use weft_lattice::transport::nats::Auth;
 use weft_observability::metrics::Readings;
 use weft_observability::metrics::catalog::{PROVIDER_PROCESS_ENDS, PROVIDER_PROCESS_UP};
 use weft_os::clock::seconds_now;
+use weft_providers::process::child::STOP_WAIT;
+use weft_providers::process::serving::Serving;
 
-use self::child::STOP_WAIT;
 use self::secrets::Records;
-use self::serving::Serving;
 use self::task::ProcessTask;
 use crate::condition::{Condition, ConditionKind};
 use crate::config::Purpose;

@@ -57,7 +57,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{RwLock, watch};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use weft_capabilities::error_chain;
 pub use weft_compose::deploy::revision::BY_COMPONENT;
@@ -113,8 +112,7 @@ pub struct Deployer {
     locks: Arc<Locks<AppName, RwLock<()>>>,
     /// Deploys and the start of a move take this lock in shared mode, and the deletion of a store takes it exclusively.
     store_users: Arc<RwLock<()>>,
-    /// The tasks that guard the empty stores which changes have left.
-    holds: Arc<parking_lot::Mutex<JoinSet<()>>>,
+    holds: Arc<parking_lot::Mutex<empty_stores::Holds>>,
 }
 
 impl Deployer {

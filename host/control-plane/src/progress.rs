@@ -1,7 +1,7 @@
 //! The reconciler's report to the other parts of a host: how far it has come, and what it could not apply.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
 use weft_api::{BaselineCalls, RolloutHost};
@@ -11,6 +11,7 @@ use weft_lattice::control::Index;
 use weft_providers::Guard;
 use weft_providers::quota::Quotas;
 use weft_runtime::rollout::CanaryStats;
+use weft_runtime::snapshot::Snapshot;
 
 use crate::condition::Condition;
 use crate::desired::Desired;
@@ -63,6 +64,8 @@ pub struct Reported {
     pub(crate) outdated_manifests: BTreeMap<AppName, (u64, Condition)>,
     /// The warnings about each app's last manifest, which its next deploy does not repeat.
     pub(crate) warnings: BTreeMap<AppName, Vec<String>>,
+    /// The replaced snapshots in which requests may still run.
+    pub(crate) replaced: Vec<Weak<Snapshot>>,
     /// The moves whose clean-up fails.
     pub of_moves: Vec<Condition>,
     /// The faults of a joined machine and of other members.
@@ -83,6 +86,11 @@ impl Reported {
 
         warnings.retain(|warning| !printed.contains(warning));
         warnings
+    }
+
+    pub(crate) fn note_replaced(&mut self, snapshot: &Arc<Snapshot>) {
+        self.replaced.retain(|earlier| earlier.strong_count() > 0);
+        self.replaced.push(Arc::downgrade(snapshot));
     }
 
     fn current(&self, desired: &Desired) -> Vec<Condition> {

@@ -19,6 +19,7 @@ pub mod identity;
 pub mod key_value;
 pub mod lattice_store;
 pub mod place;
+pub mod process;
 pub mod quota;
 pub mod reach;
 pub mod reserve;

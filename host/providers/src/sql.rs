@@ -47,11 +47,13 @@ impl Guarded {
     ) -> Result<(RwLockReadGuard<'_, ()>, Option<Listed>), SqlError> {
         let running = self.0.begin_write().await.map_err(not_written)?;
         self.0.check_linked(|_| true).map_err(not_written)?;
-        let listed = self
-            .0
+        Ok((running, self.listed(statement)))
+    }
+
+    fn listed(&self, statement: &str) -> Option<Listed> {
+        self.0
             .is_tracking()
-            .then(|| self.0.statements.add(statement, false));
-        Ok((running, listed))
+            .then(|| self.0.statements.add(statement, false))
     }
 
     async fn run_query(
@@ -187,7 +189,9 @@ impl Sql for Guarded {
 
     fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
         async move {
-            let _running = self.begin_write(&script.body).await?;
+            // A script comes from a deploy, so it may also reach a database that an actor has just left.
+            let running = self.0.begin_write().await.map_err(not_written)?;
+            let _running = (running, self.listed(&script.body));
             let health = &self.0.health;
             // The script's own errors are for the operator, and say nothing about the backend's health.
             health.check_store(Writes, false).await?;

@@ -19,12 +19,13 @@ use weft_compose::ProviderName;
 use weft_compose::record::{CommandRecord, ProviderRecord};
 use weft_providers::SecretValues;
 use weft_providers::health::BackendError as _;
+use weft_providers::process::child::{DRAIN_WAIT, RUN_VARIABLE, STOP_WAIT};
+use weft_providers::process::output::log_output;
+use weft_providers::process::serving::{CheckError, Run, Serving, lacks, missing};
 use weft_remote::ServedFunctions;
 
-use super::child::{DRAIN_WAIT, RUN_VARIABLE, STOP_WAIT};
 use super::secrets::{self, Records};
-use super::serving::{CheckError, Run, Serving, lacks, missing};
-use super::{ProcessStatus, ProviderProcesses, SECRET_RENEWED, STABLE_AFTER, STOP_MARGIN, lines};
+use super::{ProcessStatus, ProviderProcesses, SECRET_RENEWED, STABLE_AFTER, STOP_MARGIN};
 use crate::secret::opened::FILE_CHECK_INTERVAL;
 
 /// The pause before an ended process is restarted. It doubles up to the maximum, and varies by half, so that the
@@ -397,8 +398,8 @@ async fn wait_for_exit(
     let stderr = child.stderr.take();
     let mut output = std::pin::pin!(async {
         tokio::join!(
-            lines::log_output(&name, "stdout", stdout, &secrets),
-            lines::log_output(&name, "stderr", stderr, &secrets)
+            log_output(&name, "stdout", stdout, &secrets),
+            log_output(&name, "stderr", stderr, &secrets)
         )
     });
 

@@ -7,9 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{join, join_all};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 use weft_api::{HoldWrites, ops};
+use weft_compose::capability::is_single_host;
 use weft_compose::release::{Release, Requirement};
 use weft_compose::{HostName, ProviderName};
 use weft_lattice::control::Index;
@@ -26,8 +29,18 @@ use crate::progress::Progress;
 const HOLD_MAX: Duration = Duration::from_secs(9);
 /// The part of [`HOLD_MAX`] that the second check may take. The rest is for the commit.
 const CHECK_MAX: Duration = Duration::from_secs(6);
+/// How often a host looks whether the requests from before a change have ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-fn refusal(links: &[Access], reason: &str) -> DeployError {
+/// The tasks that guard empty stores on this host.
+#[derive(Default)]
+pub(super) struct Holds {
+    tasks: JoinSet<()>,
+    /// Ends the newest pause of each provider.
+    pauses: BTreeMap<ProviderName, CancellationToken>,
+}
+
+pub(super) fn refusal(links: &[Access], reason: &str) -> DeployError {
     let providers = BTreeSet::from_iter(links.iter().map(|link| link.provider.as_str()));
     DeployError::LeavesData(format!(
         "an actor would leave the empty store of {}, but a write could still reach that store, because {reason}. To leave such \
@@ -71,18 +84,46 @@ impl Deployer {
         }
         check(self.context.mesh(), links, false)?;
 
-        let until = Instant::now() + CHECK_MAX;
-        let held = traced_as(step!("hold writes"), self.hold_on_all_hosts(links), String::clone);
-        held.await.map_err(|reason| refusal(links, &reason))?;
-
-        repeated.await?;
-        if Instant::now() > until {
-            return Err(refusal(links, "the check took too long: try again"));
+        // A host that is cut off from the lattice may still reach a server.
+        let providers = &self.progress().desired.providers;
+        let is_on_server = |link: &Access| {
+            providers
+                .get(&link.provider)
+                .is_some_and(|record| !is_single_host(&record.backend))
+        };
+        let silent = self.context.mesh().and_then(|mesh| mesh.silent_hosts().pop());
+        if let Some(host) = silent.filter(|_| links.iter().any(is_on_server)) {
+            return Err(refusal(
+                links,
+                &format!("{host} has fallen silent, and may still serve requests"),
+            ));
         }
-        Ok(())
+
+        let checked = async {
+            let until = Instant::now() + CHECK_MAX;
+            let held = traced_as(
+                step!("hold writes"),
+                self.tell_all_hosts(links, true),
+                String::clone,
+            );
+            held.await.map_err(|reason| refusal(links, &reason))?;
+
+            repeated.await?;
+            if Instant::now() > until {
+                return Err(refusal(links, "the check took too long: try again"));
+            }
+            Ok(())
+        };
+        let checked = checked.await;
+        if checked.is_err() {
+            // A host that misses this request ends its pause by itself.
+            drop(self.tell_all_hosts(links, false).await);
+        }
+        checked
     }
 
-    async fn hold_on_all_hosts(&self, links: &[Access]) -> Result<(), String> {
+    /// Begins or ends the pause for `links`.
+    async fn tell_all_hosts(&self, links: &[Access], holds: bool) -> Result<(), String> {
         let index = self.progress().applied.0;
         let mut requests = BTreeMap::new();
         for link in links {
@@ -91,7 +132,7 @@ impl Deployer {
                 links: Vec::new(),
                 index,
             });
-            request.links.push(link.name());
+            request.links.extend(holds.then(|| link.name()));
         }
 
         let mut others = Vec::new();
@@ -110,13 +151,16 @@ impl Deployer {
                     let request = ops::HOLD_WRITES.body(request);
                     let answer = timeout(CHECK_MAX, mesh.tell(&host, &request)).await;
                     let answer = answer.map_err(|_| format!("{host} does not answer: try again"))?;
-                    answer.map_err(|error| format!("{host} has not paused its writes: {error}"))
+                    answer
+                        .map(drop)
+                        .map_err(|error| format!("{host} has not paused its writes: {error}"))
                 });
             }
         }
 
-        let here = try_join_all(requests.values().map(|request| self.hold_writes(request)));
-        futures::try_join!(here, try_join_all(others)).map(drop)
+        let here = join_all(requests.values().map(|request| self.hold_writes(request)));
+        let (here, others) = join(here, join_all(others)).await;
+        here.into_iter().chain(others).collect()
     }
 
     /// Pauses this host's writes to a provider until the links of `request` have changed, or it is clear that they will not.
@@ -128,6 +172,13 @@ impl Deployer {
             .provider
             .parse()
             .map_err(|_| "the provider's name is invalid")?;
+        if let Some(pause) = self.holds.lock().pauses.remove(&provider) {
+            pause.cancel();
+        }
+        if request.links.is_empty() {
+            return Ok(());
+        }
+
         self.conditions_at(Index(request.index)).await;
         let before = self.progress();
         let Some((guard, gate)) = before
@@ -138,6 +189,8 @@ impl Deployer {
             return Ok(());
         };
 
+        let (name, pause) = (provider.clone(), CancellationToken::new());
+
         // The task must not keep the provider open. A provider that is opened again has another gate.
         let health = Arc::downgrade(&guard.health);
         let links_in = move |progress: &Progress| {
@@ -145,7 +198,9 @@ impl Deployer {
                 .guards
                 .get(&provider)
                 .is_some_and(|guard| Arc::as_ptr(&guard.health) == health.as_ptr());
-            Access::all(&progress.desired, |link| is_open && link.provider == provider)
+            let links = Access::all(&progress.desired, |link| link.provider == provider);
+            let of_canaries = Access::of_canaries(&progress.desired).filter(|link| link.provider == provider);
+            Vec::from_iter(links.into_iter().chain(of_canaries).filter(|_| is_open))
         };
         let leaving = Vec::from_iter(
             links_in(&before)
@@ -165,11 +220,17 @@ impl Deployer {
 
         let (control, mut progress) = (self.control.clone(), self.context.progress.clone());
         let mut holds = self.holds.lock();
-        while holds.try_join_next().is_some() {}
-        holds.spawn(async move {
+        while holds.tasks.try_join_next().is_some() {}
+        holds.pauses.retain(|_, pause| !pause.is_cancelled());
+        holds.pauses.insert(name, pause.clone());
+        holds.tasks.spawn(async move {
             let has_switched =
                 |progress: &Progress| !links_in(progress).iter().any(|link| leaving.contains(link));
-            if timeout(HOLD_MAX, progress.wait_for(has_switched)).await.is_err() {
+            let switched = timeout(
+                HOLD_MAX,
+                pause.run_until_cancelled(progress.wait_for(has_switched)),
+            );
+            if switched.await.is_err() {
                 // This host may have the change, and still be applying it.
                 let applied = async {
                     let index = control.range("", None, 1).await.ok()?.1.of_store();
@@ -185,10 +246,15 @@ impl Deployer {
             let linked = |progress: &Progress| links_in(progress).iter().map(Access::part).collect();
             left.close_except(linked(&progress.borrow_and_update()));
             drop((held, control));
+            pause.cancel();
 
-            // A later change can lead back to the store.
+            // A later change can lead back to the store while earlier requests still run.
+            let earlier = progress.borrow().reported.lock().replaced.clone();
             let follow = async {
-                while progress.changed().await.is_ok() {
+                while earlier.iter().any(|snapshot| snapshot.strong_count() > 0) {
+                    if let Ok(Err(_)) = timeout(POLL_INTERVAL, progress.changed()).await {
+                        return;
+                    }
                     left.close_except(linked(&progress.borrow_and_update()));
                 }
             };

@@ -19,6 +19,7 @@ use weft_providers::emptiness::{Part, has_data};
 use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::completion::with_secrets;
+use super::empty_stores::refusal;
 use super::places::Settings;
 use super::{DeployError, Deployer};
 use crate::config::Purpose;
@@ -106,6 +107,18 @@ impl Access {
         })
     }
 
+    /// The links of the revisions that are being rolled out.
+    pub(super) fn of_canaries(desired: &Desired) -> impl Iterator<Item = Self> {
+        let actors = desired
+            .canaries
+            .values()
+            .flat_map(|canary| canary.manifest.actors.values());
+        actors.flat_map(|actor| {
+            let links = actor.links.iter();
+            links.filter_map(|(key, link)| Self::of(&actor.name.value, key, &link.target.value))
+        })
+    }
+
     /// The links of `desired` that `is_affected` selects.
     pub(super) fn all(desired: &Desired, is_affected: impl Fn(&Self) -> bool) -> Vec<Self> {
         let of_record = |link: &LinkRecord| {
@@ -146,6 +159,21 @@ impl Access {
 
     fn is_for_jobs(&self) -> bool {
         self.link.starts_with(JOBS)
+    }
+
+    /// Whether both links can write to the same place.
+    fn overlaps(&self, other: &Self) -> bool {
+        let (own, others) = (self.part(), other.part());
+        let shares_bucket = own
+            .bucket
+            .zip(others.bucket)
+            .is_none_or(|(own, others)| own == others);
+        self.provider == other.provider
+            && (self.capability == Capability::Sql || own.app == others.app && shares_bucket)
+    }
+
+    fn has_target_of(&self, other: &Self) -> bool {
+        self.provider == other.provider && self.sees_part_of(other)
     }
 
     fn sees_part_of(&self, other: &Self) -> bool {
@@ -417,6 +445,19 @@ impl Deployer {
                 };
                 self.judge(access, successors[0], old, &fitting, &mut found)
                     .await?;
+
+                // A host refuses late writes by their place, so it cannot do that where other links must still write.
+                let (app, next) = (access.actor.app_name(), successors[0]);
+                let foreign = Access::all(desired, |other| {
+                    other.actor.app_name() != app && other.overlaps(access)
+                });
+                let mut others = outcome.after.iter().chain(&foreign);
+                if found.empty.last() == Some(access)
+                    && !next.has_target_of(access)
+                    && others.any(|other| other.overlaps(access) && !other.has_target_of(next))
+                {
+                    return Err(refusal(&found.empty, "another link or a queue still uses it"));
+                }
             }
         }
         Ok(found)
@@ -457,7 +498,7 @@ impl Deployer {
         };
         if has_data == Some(false) {
             found.empty.push(access.clone());
-            found.is_relinked |= next.provider != access.provider || !next.sees_part_of(access);
+            found.is_relinked |= !next.has_target_of(access);
             return Ok(());
         }
 

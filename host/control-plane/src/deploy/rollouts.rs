@@ -285,7 +285,7 @@ impl Deployer {
 
                 if seen.leaves_empty_stores {
                     let outcome = Outcome::of_deploy(manifest, &components, &desired);
-                    let remedy = "It was empty when the rollout began, so deploy again";
+                    let remedy = "It was empty when the rollout began. Abort the rollout if it still runs, and deploy again";
                     self.refuse_left_data(&outcome, &desired, remedy, true).await?;
                 }
                 let mut promoted = self.write_new(app, by, true, plan).await?;

@@ -48,9 +48,16 @@ impl Reconciler {
     /// Keeps the serving snapshot if `next`, which is about to replace it, has other providers.
     pub(super) fn keep_earlier_providers(&mut self, applied: &Desired, desired: &Desired, next: &Snapshot) {
         let replaced = self.stores.take_replaced(desired);
+        let snapshot = self.parts.invoker.state.load_full();
+        self.parts
+            .progress
+            .borrow()
+            .reported
+            .lock()
+            .note_replaced(&snapshot);
+
         let Some(mesh) = &self.parts.mesh else { return };
         let earlier = mesh.earlier_snapshots();
-        let snapshot = self.parts.invoker.state.load_full();
 
         let has_changed = !replaced.providers.is_empty() || next.has_other_providers_than(&snapshot);
         if has_changed && mesh.members().len() > 1 {

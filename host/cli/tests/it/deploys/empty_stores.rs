@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use weft_servers::Redis;
+use weft_servers::{Redis, eventually};
 
 use crate::support::apps::component;
-use crate::support::guests::KV;
-use crate::support::lattice::Lattice;
+use crate::support::guests::{KV, SQL};
+use crate::support::lattice::{Lattice, hosts_of};
 use crate::support::{AppFile, Weft, assert_has};
 
 /// An app whose actor has the `link`. The provider `one` has the `backend`.
@@ -91,6 +91,38 @@ async fn rollout_is_promoted_only_while_the_store_that_it_leaves_is_empty() {
     host.cli(&["rollout", "promote", "shop"]).await;
 }
 
+#[tokio::test]
+async fn left_database_takes_migrations_and_needs_a_flag_while_another_actor_uses_it() {
+    let file = AppFile::new("");
+    let deploy = |one: &str, two: &str| {
+        let actor = |provider| {
+            format!(
+                "{{ component: {}, links: {{ weft:sql: {{ provider: {provider} }} }} }}",
+                component(SQL)
+            )
+        };
+        file.write(&format!(
+            "{{ apiVersion: weft/v1, name: shop, actors: {{ one: {}, two: {} }},
+               providers: {{ old: {{ backend: sqlite, migrations: migrations }}, new: {{ backend: sqlite }} }} }}",
+            actor(one),
+            actor(two)
+        ));
+        file.arg()
+    };
+    std::fs::create_dir(file.path().with_file_name("migrations")).unwrap();
+    file.beside("migrations/0001_a.sql", "CREATE TABLE a (id INTEGER);");
+    deploy("old", "old");
+    let host = Weft::app(&file, &[]);
+
+    assert_has(
+        &host.cli_fails(3, &["deploy", &deploy("new", "old")]).await,
+        "another link or a queue still uses it",
+    );
+    host.cli(&["deploy", &deploy("new", "new")]).await;
+    file.beside("migrations/0002_b.sql", "CREATE TABLE b (id INTEGER);");
+    assert_has(&host.cli(&["deploy", &deploy("old", "old")]).await, "0002_b.sql");
+}
+
 mod slow {
     use super::*;
 
@@ -118,5 +150,13 @@ mod slow {
             assert_eq!(written.status == 200, is_read, "round {round}: {deployed:?}");
             assert_eq!(leader.send("DELETE", "/default/key", "").await.status, 200);
         }
+
+        other.freeze();
+        let is_gone = async || hosts_of(leader).await.len() == 1;
+        eventually("the other host is gone", is_gone).await;
+        assert_has(
+            &leader.cli_fails(3, &["deploy", &on(12).arg()]).await,
+            "h2 has fallen silent",
+        );
     }
 }

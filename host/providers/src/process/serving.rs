@@ -16,26 +16,31 @@ const HUNG_AFTER: Duration = Duration::from_secs(20);
 
 /// Why a process has not passed a check.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CheckError {
+pub enum CheckError {
+    /// It reports this fault.
     #[error("{0}")]
     Unhealthy(String),
+    /// It has not answered.
     #[error("it does not answer over NATS ({0})")]
     Silent(String),
+    /// The check could not be sent.
     #[error("this host is not connected to NATS")]
     Disconnected,
 }
 
 /// One process. Dropping this value stops the process.
-pub(super) struct Run {
-    pub(super) name: String,
+pub struct Run {
+    /// The name of the run.
+    pub name: String,
     pid: Option<u32>,
     /// Cancelled when the process must stop or has exited.
-    pub(super) ended: CancellationToken,
+    pub ended: CancellationToken,
     _stop: DropGuard,
 }
 
 impl Run {
-    pub(super) fn new(name: String, pid: Option<u32>) -> Self {
+    /// A run whose process has just started.
+    pub fn new(name: String, pid: Option<u32>) -> Self {
         let ended = CancellationToken::new();
         Self {
             name,
@@ -56,7 +61,7 @@ struct Current {
 
 /// Holds the last process that became ready.
 #[derive(Default)]
-pub(super) struct Serving(Mutex<Option<Current>>);
+pub struct Serving(Mutex<Option<Current>>);
 
 impl Serving {
     fn with<T>(&self, read: impl FnOnce(&mut Current) -> T) -> Option<T> {
@@ -68,35 +73,39 @@ impl Serving {
     }
 
     /// The name of the run, unless its process has exited.
-    pub(super) fn run(&self) -> Option<String> {
+    pub fn run(&self) -> Option<String> {
         self.with(|current| current.run.name.clone())
     }
 
-    pub(super) fn pid(&self) -> Option<u32> {
+    /// The id of the process.
+    pub fn pid(&self) -> Option<u32> {
         self.with(|current| current.run.pid)?
     }
 
-    pub(super) fn failure(&self) -> Option<(String, u64)> {
+    /// Why the last check failed, and since when the checks fail.
+    pub fn failure(&self) -> Option<(String, u64)> {
         self.with(|current| current.failure.clone())?
     }
 
-    pub(super) fn is_healthy(&self) -> bool {
+    /// Whether the process has passed its last check.
+    pub fn is_healthy(&self) -> bool {
         self.with(|current| current.failure.is_none()) == Some(true)
     }
 
     /// The number of deployed functions that the process does not serve.
-    pub(super) fn missing(&self, record: &ProviderRecord) -> usize {
+    pub fn missing(&self, record: &ProviderRecord) -> usize {
         self.with(|current| missing(&current.functions, record).len())
             .unwrap_or_default()
     }
 
-    pub(super) fn is_hung(&self) -> bool {
+    /// Whether the process has been silent for so long that it must be replaced.
+    pub fn is_hung(&self) -> bool {
         self.with(|current| current.failure.is_some() && current.answered.elapsed() >= HUNG_AFTER)
             == Some(true)
     }
 
     /// Records the result of a check, unless the run was replaced during the check.
-    pub(super) fn checked(&self, run: &str, error: Option<CheckError>) {
+    pub fn checked(&self, run: &str, error: Option<CheckError>) {
         self.with(|current| {
             if current.run.name != run {
                 return;
@@ -116,7 +125,7 @@ impl Serving {
     ///
     /// # Errors
     /// The predecessor serves a deployed function that `run` does not serve. `run` is then stopped instead.
-    pub(super) fn replace(
+    pub fn replace(
         &self,
         run: Run,
         functions: ServedFunctions,
@@ -143,7 +152,7 @@ impl Serving {
 }
 
 /// The interface and name of each deployed function that `served` lacks, or has with another type.
-pub(super) fn missing<'r>(served: &ServedFunctions, record: &'r ProviderRecord) -> Vec<(&'r str, &'r str)> {
+pub fn missing<'r>(served: &ServedFunctions, record: &'r ProviderRecord) -> Vec<(&'r str, &'r str)> {
     let mut missing = Vec::new();
     if record.capability == Capability::Messaging
         && served.iter().all(|(interface, ..)| interface != MESSAGING)
@@ -163,7 +172,7 @@ pub(super) fn missing<'r>(served: &ServedFunctions, record: &'r ProviderRecord) 
 }
 
 /// Explains why a program without this function was rejected.
-pub(super) fn lacks(interface: &str, name: &str) -> String {
+pub fn lacks(interface: &str, name: &str) -> String {
     if interface == MESSAGING {
         return "the provider's new program does not serve messaging: pass a broker to `run` or `messaging::serve`".to_owned();
     }

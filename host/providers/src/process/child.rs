@@ -14,13 +14,13 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
 /// How long a program may take to end after SIGTERM, before it is killed with all that it has started.
-pub(crate) const STOP_WAIT: Duration = Duration::from_secs(5);
+pub const STOP_WAIT: Duration = Duration::from_secs(5);
 
 /// Like [`STOP_WAIT`], for a custom or messaging provider. Its successor is already serving, so it can take as long as a
 /// call may take by default.
-pub(super) const DRAIN_WAIT: Duration = Duration::from_secs(35);
+pub const DRAIN_WAIT: Duration = Duration::from_secs(35);
 /// The variable that names the run of a custom or messaging provider.
-pub(super) const RUN_VARIABLE: &str = "WEFT_RUN";
+pub const RUN_VARIABLE: &str = "WEFT_RUN";
 
 /// The exit code if the program can't be started, as in shells.
 const NOT_STARTED: u8 = 127;

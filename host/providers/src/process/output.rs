@@ -6,9 +6,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader};
 use tokio::time::Instant;
 use weft_compose::ProviderName;
 use weft_compose::secret::encode_for_url;
-use weft_providers::SecretValues;
 use weft_secrets::Secret;
 use zeroize::Zeroizing;
+
+use crate::SecretValues;
 
 /// Longest line, in bytes. The rest of a longer one is logged as the next line.
 const LINE_LEN_MAX: u64 = 8 << 10;
@@ -18,7 +19,7 @@ const HIDDEN_LINE_LEN_MIN: usize = 4;
 const LINES_PER_S_MAX: u32 = 100;
 
 /// Logs each line until `from` ends, without the secrets in the process's environment.
-pub(super) async fn log_output(
+pub async fn log_output(
     provider: &ProviderName,
     stream: &'static str,
     from: Option<impl AsyncRead + Unpin>,
