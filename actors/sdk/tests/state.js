@@ -216,6 +216,7 @@ const RULES = {
         instances[cls] = cls()
         task = asyncio.create_task(work)
         running.add(task)
+        running.add(asyncio.create_task(work))
     def get_pool():
         global pool
         if pool is None:

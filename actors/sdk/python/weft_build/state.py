@@ -120,8 +120,9 @@ def _is_harmless(program: Program, change: ast.AST, container: ast.AST) -> bool:
     if isinstance(change, ast.Subscript) and name_of(change.slice) == "cls":
         return True
 
-    added = program.bindings_of(change.args[0]) if isinstance(change, ast.Call) and change.args else []
-    if any(name_of(getattr(program.parents[name], "value", name)) == "create_task" for name in added):
+    added: list[ast.AST] = [*change.args[:1]] if isinstance(change, ast.Call) else []
+    added += [getattr(program.parents[name], "value", name) for one in added for name in program.bindings_of(one)]
+    if any(name_of(value) == "create_task" for value in added):
         return True
 
     function = next((scope for scope in program.scopes_of(change) if isinstance(scope, Function)), None)
@@ -145,6 +146,9 @@ def _container_changed_by(program: Program, node: ast.AST) -> tuple[ast.AST, ast
     value = program.value_of(owner)
     if isinstance(value, Element):
         return (owner, value.of) if method in OF_ELEMENTS else None
+    # A generator without a seed takes a random value, for which the build has a better remedy.
+    if isinstance(value, ast.Call) and name_of(value) == "Random" and not value.args:
+        return None
     if isinstance(value, Literal | ast.Call) and (method in CHANGING or name_of(value) in GENERATORS):
         return None if _is_harmless(program, node, owner) else (owner, value)
     return None
