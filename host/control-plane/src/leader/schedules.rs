@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use weft_api::HostFacts;
 use weft_capabilities::Backoff;
 use weft_compose::encoding::{VERSION, decode, encode};
@@ -95,7 +95,21 @@ impl Leader {
                 .values()
                 .filter_map(|(_, next)| Duration::try_from(next.duration_since(now)).ok());
             let wait = waits.fold(POLL_INTERVAL, Duration::min);
-            sleep(wait).await;
+
+            // A schedule can miss a tick only once it has a record, so a new one must get that record before the host may stop.
+            let leads = self.leads();
+            let is_new = |schedule: &ScheduleRecord| {
+                agenda
+                    .get(&schedule.name)
+                    .is_none_or(|(known, _)| known != schedule)
+            };
+            drop(
+                timeout(
+                    wait,
+                    self.wait_for(|desired| leads && desired.schedules().any(is_new)),
+                )
+                .await,
+            );
         }
     }
 

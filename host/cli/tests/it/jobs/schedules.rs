@@ -5,6 +5,7 @@ use std::time::Instant;
 use weft_servers::Signal;
 
 use crate::lattice::controllers::{leader_of, three};
+use crate::support::apps::kv_app;
 use crate::support::guests::{CALLEE, KV};
 use crate::support::lattice::{Lattice, component};
 use crate::support::{AppFile, Weft, assert_has, get};
@@ -121,6 +122,23 @@ schedules: [{{ name: leap, actor: callee, every: '0 7 29 2 *', timezone: Asia/To
 
 mod slow {
     use super::*;
+
+    #[tokio::test]
+    async fn first_tick_is_made_up_if_the_host_stops_directly_after_the_deploy() {
+        let app = kv_app("redb");
+        let host = Weft::app(&app, &[]);
+        let tick = jiff::Timestamp::now() + std::time::Duration::from_secs(8);
+        let every = tick.strftime("%-S %-M %-H * * *");
+        let schedule = format!("schedules: [{{ actor: kv, every: '{every}', call: 'POST /incr/n' }}]");
+        app.write(&(std::fs::read_to_string(app.path()).unwrap() + &schedule));
+        host.cli(&["deploy", &app.arg()]).await;
+
+        let data = host.stop();
+        weft_servers::eventually("the tick has passed", async || jiff::Timestamp::now() > tick).await;
+        let host = Weft::up(&[], &[], &[], data);
+        let has_run = async || host.send("POST", "/incr/n?by=0", "").await.text().trim() == "1";
+        weft_servers::eventually("the tick is made up", has_run).await;
+    }
 
     #[tokio::test]
     async fn no_tick_runs_twice_through_deploys_and_a_change_of_the_leader() {
