@@ -17,6 +17,9 @@ use tracing_subscriber::layer::Context;
 use weft_observability::logs::queue::{AppKey, current_app};
 use weft_observability::trace::{Current, current};
 
+/// The target of the lines that the processes of providers write.
+pub const PROCESS_OUTPUT: &str = "weft_providers::process::output";
+
 /// Bytes of buffered lines.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 /// Lines that a follower may lag behind before it misses some.
@@ -149,10 +152,9 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         self.0.push(LogRecord {
             actor,
             provider: fields.0.get("provider").and_then(Value::as_str).map(Arc::from),
-            is_about_process: event
-                .metadata()
-                .target()
-                .starts_with(weft_control_plane::command::LOG_TARGET),
+            is_about_process: [weft_control_plane::command::LOG_TARGET, PROCESS_OUTPUT]
+                .iter()
+                .any(|target| event.metadata().target().starts_with(target)),
             at,
             level: *event.metadata().level(),
             span,

@@ -164,7 +164,7 @@ fn readable(line: &str) -> String {
         .parse::<Timestamp>()
         .map_or(timestamp, |time| format!("{time:.6}"));
 
-    let from = if target == "weft_control_plane::command::lines" {
+    let from = if target == weft_host::logs::PROCESS_OUTPUT {
         format!("{} {}", take("provider"), take("stream"))
     } else if actor.is_empty() {
         target

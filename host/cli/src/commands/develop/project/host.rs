@@ -137,7 +137,7 @@ impl LocalHost {
         if std::env::var_os("WEFT_LOG").is_none() {
             up.env(
                 "WEFT_LOG",
-                "warn,guest=debug,weft_control_plane::command::lines=info",
+                format!("warn,guest=debug,{}=info", weft_host::logs::PROCESS_OUTPUT),
             );
         }
         up.env_remove("WEFT_HTTPS");
