@@ -16,6 +16,9 @@ import (
 
 var token = os.Getenv("TOKEN")
 
+// A direct call would be inlined, and its closure would then belong to this package.
+var onceFunc = sync.OnceFunc
+
 func main() {
 	fmt.Println("the actor starts")
 	if os.Getenv("MODE") == "fail" {
@@ -43,7 +46,7 @@ func leaveTimer(mode string) {
 		}()
 	case "package":
 		// The function of this timer belongs to the package sync.
-		time.AfterFunc(100*time.Millisecond, sync.OnceFunc(again))
+		time.AfterFunc(100*time.Millisecond, onceFunc(again))
 		go func() { <-make(chan int) }()
 	}
 }

@@ -45,7 +45,9 @@ function routesOf(pair) {
     // The actor chooses its response by the last segment, which an exact route must include.
     const end = target === "actor" && pair.includes("exact") ? "/:page" : "";
     const path = `/${names.join("-")}${pair.includes("path") ? "/:id" : ""}${end}`;
-    return { names, target, path, route: Object.assign({ path }, ...names.map((name) => OPTIONS[name].route)) };
+    // Without its prefix, a route reaches the paths that other routes guard.
+    const base = pair.includes("stripPrefix") ? { path, jwt: "none" } : { path };
+    return { names, target, path, route: Object.assign(base, ...names.map((name) => OPTIONS[name].route)) };
   });
 }
 
