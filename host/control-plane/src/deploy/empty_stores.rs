@@ -116,7 +116,7 @@ impl Deployer {
         };
         let checked = checked.await;
         if checked.is_err() {
-            // A host that misses this request ends its pause by itself.
+            // If this request is lost, the host resumes its writes after `HOLD_MAX`.
             drop(self.tell_all_hosts(links, false).await);
         }
         checked

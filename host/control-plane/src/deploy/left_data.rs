@@ -145,7 +145,7 @@ impl Access {
         links.flat_map(of_record).flatten().filter(is_affected).collect()
     }
 
-    /// Identifies the link among those of all actors.
+    /// The name of the actor and of the link, which no other link has.
     pub(super) fn name(&self) -> String {
         format!("{} {}", self.actor, self.link)
     }
