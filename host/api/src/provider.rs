@@ -284,6 +284,8 @@ pub struct CancelledMove {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HoldWrites {
+    /// A random number that tells this change from others. The request that ends the pause repeats it.
+    pub id: u32,
     /// Full name of the provider.
     pub provider: String,
     /// The links that the change takes away, each as the full name of the actor, a space, and the name of the link. An empty list ends the pause.

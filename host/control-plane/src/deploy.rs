@@ -18,7 +18,7 @@ mod context;
 mod current;
 mod dangers;
 mod delete;
-mod empty_stores;
+pub mod empty_stores;
 mod faults;
 
 mod history;

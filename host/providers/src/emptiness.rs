@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use futures::TryStreamExt as _;
-use weft_capabilities::blob_store::Listing;
+
 use weft_capabilities::sql::schema::may_have_rows;
 use weft_capabilities::{BlobStore, Bucket, Container, KeyValue};
 use weft_compose::AppName;
@@ -80,7 +80,7 @@ impl LeftParts {
 pub async fn has_data(store: &Backend, part: &Part) -> Option<bool> {
     match store {
         Backend::KeyValue(store) => has_keys(&**store, part).await,
-        Backend::BlobStore(store) => has_objects(&**store, part).await,
+        Backend::BlobStore(store) => has_containers(&**store, part).await,
         Backend::Sql(database) => may_have_rows(&**database).await.ok(),
         _ => None,
     }
@@ -102,17 +102,8 @@ async fn has_keys(store: &dyn KeyValue, part: &Part) -> Option<bool> {
     Some(false)
 }
 
-async fn has_objects(store: &dyn BlobStore, part: &Part) -> Option<bool> {
-    for container in store.containers(part.scope()).await.ok()? {
-        let first = Listing {
-            limit: 1,
-            ..Listing::default()
-        };
-        if part.has_name(container.name())
-            && !store.list_objects(&container, first).await.ok()?.names.is_empty()
-        {
-            return Some(true);
-        }
-    }
-    Some(false)
+/// An empty container counts too, because an actor that has created it expects to find it.
+async fn has_containers(store: &dyn BlobStore, part: &Part) -> Option<bool> {
+    let containers = store.containers(part.scope()).await.ok()?;
+    Some(containers.iter().any(|container| part.has_name(container.name())))
 }

@@ -35,8 +35,7 @@ const TRACKED_KEYS_MAX: usize = 200_000;
 const WRITES_PAUSED: &str =
     "the provider's data is being moved, and the write waited too long; nothing was written";
 /// The error text of a write to an empty store that its actor has left.
-const STORE_LEFT: &str =
-    "the link has been changed to another store since this request began; nothing was written";
+const STORE_LEFT: &str = "the link is being changed to another store, or was changed after this request began; nothing was written";
 
 /// The keys that were written since they were last taken.
 #[derive(Debug)]
@@ -171,14 +170,18 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
             .store(Arc::new(live.chain([Arc::downgrade(left)]).collect()));
     }
 
-    /// Refuses a write that has begun if it goes to a [left part](LeftParts). `has_it` says whether a part contains what is written.
-    pub(super) fn check_linked(&self, has_it: impl Fn(&Part) -> bool) -> Result<(), NotWritten> {
+    /// Whether a write would go to a [left part](LeftParts). `has_it` says whether a part contains what is written.
+    pub(super) fn is_left(&self, has_it: impl Fn(&Part) -> bool) -> bool {
         let left = self.left.load();
-        if left
-            .iter()
+        left.iter()
             .filter_map(Weak::upgrade)
             .any(|left| left.refuses(&has_it))
-        {
+    }
+
+    /// Refuses a write that has begun if it [goes to a left part](Self::is_left), and counts it as a failed operation.
+    pub(super) fn check_linked(&self, has_it: impl Fn(&Part) -> bool) -> Result<(), NotWritten> {
+        if self.is_left(has_it) {
+            self.health.count(true, Duration::ZERO);
             return Err(NotWritten(STORE_LEFT));
         }
         Ok(())

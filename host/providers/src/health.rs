@@ -220,7 +220,7 @@ impl Health {
         note_error(Noted::Failure(format!("{}: {reason}", self.peer.load())));
     }
 
-    fn count(&self, has_failed: bool, duration: Duration) {
+    pub(super) fn count(&self, has_failed: bool, duration: Duration) {
         if !is_for_another_host() {
             self.latency.record(has_failed, duration.into());
         }

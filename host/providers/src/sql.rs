@@ -141,7 +141,6 @@ impl Sql for Guarded {
         async move {
             self.check_circuit()?;
             let running = self.0.begin_owned_write().await.map_err(not_written)?;
-            self.0.check_linked(|_| true).map_err(not_written)?;
             let listed = self.0.is_tracking().then(|| self.0.statements.add("BEGIN", true));
             let database = self.0.store();
             let inner = self.0.health.serve(Reads, database.begin(deadline)).await?;
@@ -292,10 +291,14 @@ impl SqlTransaction for Transaction {
 }
 
 impl Transaction {
-    /// Notes the next statement, and checks that there is room for it.
+    /// Notes the next statement, and checks that it may run and that there is room for it.
     fn admit(&mut self, statement: &str) -> Result<(), SqlError> {
         if let Some(listed) = &self.listed {
             listed.set_text(statement);
+        }
+
+        if self.gate.is_left(|_| true) && !self.gate.store().only_reads(statement) {
+            self.gate.check_linked(|_| true).map_err(not_written)?;
         }
 
         let loan = Guarded::check_room(&self.gate, statement)?;

@@ -3,12 +3,19 @@ package invocation
 import (
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"unsafe"
 )
 
-// stacksLenMax is the room for the stacks of the goroutines that the start-up has left.
-const stacksLenMax = 1 << 18
+// goroutineWords is a number of words that the runtime's record of a goroutine has at least.
+const goroutineWords = 48
+
+// channel has the layout of runtime.hchan, up to its first receiver.
+type channel struct {
+	_        [8]uintptr
+	receiver *struct{ goroutine unsafe.Pointer }
+}
 
 // isOwn reports whether the function with this name belongs to the project, and not to one of its dependencies.
 func isOwn(function string) bool {
@@ -21,53 +28,49 @@ func isOwn(function string) bool {
 
 // ownerOfTimer returns a function of the project that waits for a pending timer, or "".
 func ownerOfTimer() string {
-	sleeps, channels := 0, 0
-	for _, entry := range allTimers.heap {
+	for _, entry := range slices.Clone(allTimers.heap) {
 		if entry.timer.state&stopped != 0 || entry.timer.when == 0 {
 			continue
 		}
-		if function, isFunction := entry.timer.arg.(func()); isFunction {
-			if name := nameOf(*(**uintptr)(unsafe.Pointer(&function))); isOwn(name) {
-				return name
-			}
-		}
-
-		switch nameOf(entry.timer.run) {
-		case "runtime.goroutineReady":
-			sleeps++
-		case "time.sendTime":
-			channels++
+		if name := entry.timer.owner(); isOwn(name) {
+			return name
 		}
 	}
-	if sleeps+channels == 0 {
-		return ""
-	}
-	return creatorOfWaiter(channels)
+	return ""
 }
 
-// creatorOfWaiter returns a function of the project whose goroutine sleeps, or must be waiting for one of the timers with channels.
-// Such a timer is pending only while a goroutine waits for it.
-func creatorOfWaiter(channels int) (creator string) {
-	stacks := make([]byte, stacksLenMax)
-	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
-		status, _, _ := strings.Cut(stack, "\n")
-		_, name, _ := strings.Cut(stack, "\ncreated by ")
-		name, _, _ = strings.Cut(name, " ")
-		isReceiving := strings.Contains(status, "[chan receive") || strings.Contains(status, "[select]")
+// owner returns the function that the timer runs, or the one that has started the goroutine which waits for it.
+func (t *timer) owner() string {
+	if function, isFunction := t.arg.(func()); isFunction {
+		return nameOf(*(**uintptr)(unsafe.Pointer(&function)))
+	}
 
-		switch {
-		case isOwn(name) && strings.Contains(status, "[sleep"):
-			return name
-		case isOwn(name) && isReceiving:
-			creator = name
-		// Each sql.DB has a goroutine that waits without a timer.
-		case isReceiving && name != "database/sql.OpenDB":
-			channels--
+	argument := (*[2]unsafe.Pointer)(unsafe.Pointer(&t.arg))[1]
+	switch nameOf(t.run) {
+	case "runtime.goroutineReady":
+		return creatorOf(argument)
+	case "time.sendTime":
+		if receiver := (*channel)(argument).receiver; receiver != nil {
+			return creatorOf(receiver.goroutine)
 		}
 	}
+	return ""
+}
 
-	if channels <= 0 {
-		return ""
+// creatorOf returns the function that has started a goroutine. A new goroutine shows in which word the runtime records that.
+func creatorOf(goroutine unsafe.Pointer) string {
+	nameAt := func(goroutine unsafe.Pointer, word int) string {
+		return runtime.FuncForPC((*[goroutineWords]uintptr)(goroutine)[word]).Name()
 	}
-	return creator
+	go func() {}()
+	defer runtime.Gosched()
+
+	for _, probe := range runnableGoroutines() {
+		for word := range goroutineWords {
+			if nameAt(probe, word) == "weft/invocation.creatorOf" {
+				return nameAt(goroutine, word)
+			}
+		}
+	}
+	panic(unknownRuntime)
 }

@@ -25,6 +25,8 @@ const (
 	runnable = 1
 	// stopped is the bit of a timer that has been stopped, and is still in the heap.
 	stopped = 4
+
+	unknownRuntime = "this version of weft cannot read the timers of this version of Go: upgrade weft, or use Go 1.26"
 )
 
 // timer has the layout of runtime.timer. Go has no public way to ask which timers are pending.
@@ -92,7 +94,7 @@ func init() {
 	})(unsafe.Pointer(probe)).timer
 	left := time.Duration(own.when - now())
 	if left > time.Hour || left < time.Hour/2 || own.period != 0 || own.all == nil || nameOf(own.run) != "time.goFunc" {
-		panic("this version of weft cannot read the timers of this version of Go: upgrade weft, or use Go 1.26")
+		panic(unknownRuntime)
 	}
 	allTimers = own.all
 }

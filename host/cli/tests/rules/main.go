@@ -2,6 +2,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -40,6 +41,8 @@ func leaveTimer(mode string) {
 	case "sleep":
 		go time.Sleep(time.Second)
 	case "ticker":
+		// The package context starts a goroutine that waits without a timer.
+		context.AfterFunc(cancelled(), func() { <-make(chan int) })
 		go func() {
 			for range time.Tick(time.Second) {
 			}
@@ -49,6 +52,12 @@ func leaveTimer(mode string) {
 		time.AfterFunc(100*time.Millisecond, onceFunc(again))
 		go func() { <-make(chan int) }()
 	}
+}
+
+func cancelled() context.Context {
+	done, cancel := context.WithCancel(context.Background())
+	cancel()
+	return done
 }
 
 func handle(w http.ResponseWriter, r *http.Request) {

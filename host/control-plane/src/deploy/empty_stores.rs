@@ -1,20 +1,24 @@
 //! Keeps a store empty between the check that finds it empty and the change that leaves it.
 //!
 //! Every host pauses the store's writes, and the check is repeated. If the change does not follow, the writes continue.
-//! Otherwise they fail, and so do the later writes of requests that began with the old links.
+//! Otherwise they fail, and so do the later writes of requests that began with the old links. A host that does not learn the
+//! outcome in time refuses the writes to that store until it does.
 
 use std::collections::{BTreeMap, BTreeSet};
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::FutureExt as _;
+use futures::future::{join, join_all, select};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use weft_api::{HoldWrites, ops};
 use weft_compose::capability::is_single_host;
 use weft_compose::release::{Release, Requirement};
 use weft_compose::{HostName, ProviderName};
+use weft_lattice::control::CommitError::{Storage, Unconfirmed};
 use weft_lattice::control::Index;
 use weft_observability::step;
 use weft_observability::trace::step::traced_as;
@@ -22,23 +26,31 @@ use weft_providers::emptiness::LeftParts;
 
 use super::left_data::Access;
 use super::{DeployError, Deployer};
+use crate::desired::Desired;
 use crate::mesh::LatticeView;
 use crate::progress::Progress;
 
 /// How long a host pauses writes if no change arrives. A write waits a little longer than that.
-const HOLD_MAX: Duration = Duration::from_secs(9);
-/// The part of [`HOLD_MAX`] that the second check may take. The rest is for the commit.
+const PAUSE_MAX: Duration = Duration::from_secs(9);
+/// The time for pausing the writes and for the second check.
 const CHECK_MAX: Duration = Duration::from_secs(6);
-/// How often a host looks whether the requests from before a change have ended.
+/// The time for the change that follows the check.
+const COMMIT_MAX: Duration = Duration::from_secs(45);
+/// After this time no change can follow any more, even if the host that made the check has said nothing.
+const HOLD_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The tasks that guard empty stores on this host.
 #[derive(Default)]
 pub(super) struct Holds {
     tasks: JoinSet<()>,
-    /// Ends the newest pause of each provider.
-    pauses: BTreeMap<ProviderName, CancellationToken>,
+    /// Tells a hold, which has this id and provider, that its change has been made or given up.
+    ends: BTreeMap<(u32, ProviderName), CancellationToken>,
 }
+
+/// The requests with which all hosts hold their writes. [`Deployer::commit_held`] ends the hold.
+#[derive(Default)]
+pub struct Hold(Vec<HoldWrites>);
 
 pub(super) fn refusal(links: &[Access], reason: &str) -> DeployError {
     let providers = BTreeSet::from_iter(links.iter().map(|link| link.provider.as_str()));
@@ -52,60 +64,68 @@ pub(super) fn refusal(links: &[Access], reason: &str) -> DeployError {
 /// Checks that the stores of `links` can be kept empty. If `is_split`, two revisions with different links would get calls.
 pub(super) fn check(
     mesh: Option<&dyn LatticeView>,
+    desired: &Desired,
     links: &[Access],
     is_split: bool,
 ) -> Result<(), DeployError> {
     if is_split {
-        return Err(refusal(
-            links,
-            "both revisions get calls in the steps of a rollout: add --immediate",
-        ));
+        let reason = "both revisions get calls in the steps of a rollout: add --immediate";
+        return Err(refusal(links, reason));
     }
 
-    let requirement = Requirement {
+    let Some(mesh) = mesh.filter(|_| !links.is_empty()) else {
+        return Ok(());
+    };
+
+    // A host that is cut off from the lattice may still reach a server.
+    let mut records = links
+        .iter()
+        .filter_map(|link| desired.providers.get(&link.provider));
+    if records.any(|record| !is_single_host(&record.backend))
+        && let Some(host) = mesh.silent_hosts().pop()
+    {
+        let reason = format!("{host} has fallen silent, and may still serve requests");
+        return Err(refusal(links, &reason));
+    }
+
+    let supported = mesh.require(Requirement {
         since: Release::V0_7,
         what: "pausing such writes".into(),
-    };
-    let supported = mesh
-        .filter(|_| !links.is_empty())
-        .map_or(Ok(()), |mesh| mesh.require(requirement));
+    });
     supported.map_err(|error| refusal(links, &error.to_string()))
 }
 
 impl Deployer {
-    /// Pauses the writes through `links` on all hosts, and then awaits the `repeated` check. The caller must commit its change at once.
+    /// Pauses the writes through `links` on all hosts, and then awaits the `repeated` check.
     pub(super) async fn hold_empty_stores<T>(
         &self,
         links: &[Access],
         repeated: impl Future<Output = Result<T, DeployError>>,
-    ) -> Result<(), DeployError> {
+    ) -> Result<Hold, DeployError> {
         if links.is_empty() {
-            return Ok(());
+            return Ok(Hold::default());
         }
-        check(self.context.mesh(), links, false)?;
+        let progress = self.progress();
+        check(self.context.mesh(), &progress.desired, links, false)?;
 
-        // A host that is cut off from the lattice may still reach a server.
-        let providers = &self.progress().desired.providers;
-        let is_on_server = |link: &Access| {
-            providers
-                .get(&link.provider)
-                .is_some_and(|record| !is_single_host(&record.backend))
+        let id = rand::random();
+        let request_for = |provider: &ProviderName| HoldWrites {
+            id,
+            provider: provider.to_string(),
+            links: links
+                .iter()
+                .filter(|link| link.provider == *provider)
+                .map(Access::name)
+                .collect(),
+            index: progress.applied.0,
         };
-        let silent = self.context.mesh().and_then(|mesh| mesh.silent_hosts().pop());
-        if let Some(host) = silent.filter(|_| links.iter().any(is_on_server)) {
-            return Err(refusal(
-                links,
-                &format!("{host} has fallen silent, and may still serve requests"),
-            ));
-        }
+        let providers = BTreeSet::from_iter(links.iter().map(|link| &link.provider));
+        let hold = Hold(providers.into_iter().map(request_for).collect());
+        drop(progress);
 
         let checked = async {
             let until = Instant::now() + CHECK_MAX;
-            let held = traced_as(
-                step!("hold writes"),
-                self.tell_all_hosts(links, true),
-                String::clone,
-            );
+            let held = traced_as(step!("hold writes"), self.tell_all_hosts(&hold), String::clone);
             held.await.map_err(|reason| refusal(links, &reason))?;
 
             repeated.await?;
@@ -114,27 +134,36 @@ impl Deployer {
             }
             Ok(())
         };
-        let checked = checked.await;
-        if checked.is_err() {
-            // If this request is lost, the host resumes its writes after `HOLD_MAX`.
-            drop(self.tell_all_hosts(links, false).await);
+        match checked.await {
+            Ok(()) => Ok(hold),
+            Err(error) => self.commit_held(hold, async { Err(error) }).await,
         }
-        checked
     }
 
-    /// Begins or ends the pause for `links`.
-    async fn tell_all_hosts(&self, links: &[Access], holds: bool) -> Result<(), String> {
-        let index = self.progress().applied.0;
-        let mut requests = BTreeMap::new();
-        for link in links {
-            let request = requests.entry(&link.provider).or_insert_with(|| HoldWrites {
-                provider: link.provider.to_string(),
-                links: Vec::new(),
-                index,
-            });
-            request.links.extend(holds.then(|| link.name()));
+    /// Awaits the change for which writes are held, and tells all hosts that it has been made or given up.
+    ///
+    /// # Errors
+    /// The error of `commit`, or it took so long that the hosts could resume their writes.
+    pub async fn commit_held<T>(
+        &self,
+        mut hold: Hold,
+        commit: impl Future<Output = Result<T, DeployError>>,
+    ) -> Result<T, DeployError> {
+        if hold.0.is_empty() {
+            return commit.await;
         }
+        let committed = timeout(COMMIT_MAX, commit).await;
+        let committed = committed.map_err(|_| Unconfirmed)?;
 
+        // A change that may still be applied keeps the hold until `HOLD_MAX`.
+        if !matches!(committed, Err(DeployError::Commit(Unconfirmed | Storage(_)))) {
+            hold.0.iter_mut().for_each(|request| request.links.clear());
+            drop(self.tell_all_hosts(&hold).await);
+        }
+        committed
+    }
+
+    async fn tell_all_hosts(&self, Hold(requests): &Hold) -> Result<(), String> {
         let mut others = Vec::new();
         if let Some(mesh) = self.context.mesh() {
             let members = mesh.members();
@@ -145,7 +174,7 @@ impl Deployer {
             let names = BTreeSet::from_iter(names.filter(|name| name != mesh.name()));
             for (host, request) in names
                 .iter()
-                .flat_map(|host| requests.values().map(move |one| (host.clone(), one)))
+                .flat_map(|host| requests.iter().map(move |one| (host.clone(), one)))
             {
                 others.push(async move {
                     let request = ops::HOLD_WRITES.body(request);
@@ -158,7 +187,7 @@ impl Deployer {
             }
         }
 
-        let here = join_all(requests.values().map(|request| self.hold_writes(request)));
+        let here = join_all(requests.iter().map(|request| self.hold_writes(request)));
         let (here, others) = join(here, join_all(others)).await;
         here.into_iter().chain(others).collect()
     }
@@ -172,9 +201,10 @@ impl Deployer {
             .provider
             .parse()
             .map_err(|_| "the provider's name is invalid")?;
-        if let Some(pause) = self.holds.lock().pauses.remove(&provider) {
-            pause.cancel();
-        }
+        let key = (request.id, provider.clone());
+        let end = self.holds.lock().ends.entry(key).or_default().clone();
+        let ends_on_drop = end.clone().drop_guard();
+        self.holds.lock().ends.retain(|_, end| !end.is_cancelled());
         if request.links.is_empty() {
             return Ok(());
         }
@@ -188,8 +218,6 @@ impl Deployer {
         else {
             return Ok(());
         };
-
-        let (name, pause) = (provider.clone(), CancellationToken::new());
 
         // The task must not keep the provider open. A provider that is opened again has another gate.
         let health = Arc::downgrade(&guard.health);
@@ -221,32 +249,35 @@ impl Deployer {
         let (control, mut progress) = (self.control.clone(), self.context.progress.clone());
         let mut holds = self.holds.lock();
         while holds.tasks.try_join_next().is_some() {}
-        holds.pauses.retain(|_, pause| !pause.is_cancelled());
-        holds.pauses.insert(name, pause.clone());
         holds.tasks.spawn(async move {
+            let (mut switches, mut applies) = (progress.clone(), progress.clone());
             let has_switched =
                 |progress: &Progress| !links_in(progress).iter().any(|link| leaving.contains(link));
-            let switched = timeout(
-                HOLD_MAX,
-                pause.run_until_cancelled(progress.wait_for(has_switched)),
-            );
-            if switched.await.is_err() {
-                // This host may have the change, and still be applying it.
-                let applied = async {
-                    let index = control.range("", None, 1).await.ok()?.1.of_store();
-                    progress
-                        .wait_for(|progress| progress.applied >= index)
-                        .await
-                        .ok()
-                        .map(drop)
+            let switched = Box::pin(async { drop(switches.wait_for(has_switched).await) });
+            let given_up = Box::pin(async move {
+                drop(timeout(HOLD_MAX, end.cancelled()).await);
+                // The change may have been made, although this host has not applied it yet.
+                let index = loop {
+                    match control.range("", None, 1).await {
+                        Ok((_, position)) => break position.of_store(),
+                        Err(_) => sleep(POLL_INTERVAL * 10).await,
+                    }
                 };
-                drop(timeout(super::APPLY_TIMEOUT, applied).await);
+                drop(applies.wait_for(|progress| progress.applied >= index).await);
+            });
+
+            let mut outcome = select(switched, given_up).map(drop);
+            let mut held = Some(held);
+            if timeout(PAUSE_MAX, &mut outcome).await.is_err() {
+                // The other users of the provider must not wait any longer.
+                left.close_except(Vec::new());
+                held = None;
+                outcome.await;
             }
 
             let linked = |progress: &Progress| links_in(progress).iter().map(Access::part).collect();
             left.close_except(linked(&progress.borrow_and_update()));
-            drop((held, control));
-            pause.cancel();
+            drop((held, ends_on_drop));
 
             // A later change can lead back to the store while earlier requests still run.
             let earlier = progress.borrow().reported.lock().replaced.clone();

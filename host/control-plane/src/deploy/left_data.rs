@@ -19,7 +19,7 @@ use weft_providers::emptiness::{Part, has_data};
 use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::completion::with_secrets;
-use super::empty_stores::refusal;
+use super::empty_stores::{Hold, refusal};
 use super::places::Settings;
 use super::{DeployError, Deployer};
 use crate::config::Purpose;
@@ -363,7 +363,7 @@ impl Deployer {
     ///
     /// # Errors
     /// [`DeployError::LeavesData`]
-    pub async fn check_import(&self, archived: Desired, follows_at_once: bool) -> Result<(), DeployError> {
+    pub async fn check_import(&self, archived: Desired, follows_at_once: bool) -> Result<Hold, DeployError> {
         let desired = self.progress().desired;
         let outcome = Outcome::of_import(Arc::new(archived), &desired);
         self.refuse_left_data(
@@ -382,7 +382,7 @@ impl Deployer {
         desired: &Desired,
         remedy: &str,
         holds: bool,
-    ) -> Result<(), DeployError> {
+    ) -> Result<Hold, DeployError> {
         let copied = BTreeSet::new();
         let check = || async {
             let left = self.find_left_data(outcome, desired, &copied).await?;
@@ -392,10 +392,8 @@ impl Deployer {
         };
 
         let empty = check().await?;
-        if holds {
-            self.hold_empty_stores(&empty, check()).await?;
-        }
-        Ok(())
+        self.hold_empty_stores(if holds { &empty } else { &[] }, check())
+            .await
     }
 
     /// Finds the data that `outcome` leaves behind. The data of the providers in `copied` follows them.

@@ -15,6 +15,7 @@ use weft_compose::{AppName, LinkTarget, Manifest, ProviderRecord};
 use weft_providers::health::HealthState;
 use weft_runtime::artifact::lazy::LazyComponent;
 
+use super::empty_stores::Hold;
 use super::left_data::Outcome;
 use super::review::{Proposal, Review, Revision};
 use super::start_ups::StartUps;
@@ -283,12 +284,15 @@ impl Deployer {
                     Ok(change)
                 };
 
+                let mut hold = Hold::default();
                 if seen.leaves_empty_stores {
                     let outcome = Outcome::of_deploy(manifest, &components, &desired);
-                    let remedy = "It was empty when the rollout began. Abort the rollout if it still runs, and deploy again";
-                    self.refuse_left_data(&outcome, &desired, remedy, true).await?;
+                    let remedy = "It was empty when the rollout began. Abort the rollout if it still runs, and run `weft deploy` again. To take the data along, add --copy to it";
+                    hold = self.refuse_left_data(&outcome, &desired, remedy, true).await?;
                 }
-                let mut promoted = self.write_new(app, by, true, plan).await?;
+                let mut promoted = self
+                    .commit_held(hold, Box::pin(self.write_new(app, by, true, plan)))
+                    .await?;
                 promoted
                     .warnings
                     .extend(self.warn_of_end(app, true, &desired, by).await);

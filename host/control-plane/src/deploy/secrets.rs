@@ -7,6 +7,7 @@ use weft_compose::record::SecretRecord;
 use weft_compose::{FaultKind, SecretName};
 use weft_lattice::control::{CommitError, Entry, VALUE_LEN_MAX};
 
+use super::empty_stores::Hold;
 use super::left_data::Outcome;
 use super::{DeployError, Deployed, Deployer, TRIES_MAX, read_all, standbys};
 use crate::secret::Vault;
@@ -28,14 +29,16 @@ impl Deployer {
             Ok(change)
         };
         standbys::check_secret_of_standbys(&self.context, record).await?;
+        let mut hold = Hold::default();
         if !no_copy {
             let desired = self.desired().await?;
             let outcome = Outcome::of_secret(record, &desired);
             let remedy = "To take the data along, put the new address into a second secret, name that secret in the manifest, and run `weft deploy --copy`";
-            self.refuse_left_data(&outcome, &desired, remedy, true).await?;
+            hold = self.refuse_left_data(&outcome, &desired, remedy, true).await?;
         }
 
-        self.write_secret(&record.name, &record.by, plan).await
+        self.commit_held(hold, self.write_secret(&record.name, &record.by, plan))
+            .await
     }
 
     /// Deletes a secret.

@@ -24,6 +24,7 @@ use weft_compose::{AppName, HostName, Manifest, SecretRecord};
 use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::completion::{add_secrets, with_secrets};
+use super::empty_stores::Hold;
 use super::left_data::{Access, Left, Outcome};
 use super::outcome::app_index;
 use super::review::{Proposal, Review, Revision};
@@ -251,6 +252,7 @@ impl Deployer {
                     .is_some_and(|rollout| !rollout.steps.is_empty());
                 empty_stores::check(
                     self.context.mesh(),
+                    desired,
                     &empty,
                     is_relinked && has_steps && change.rollout.is_some(),
                 )?;
@@ -336,6 +338,7 @@ impl Deployer {
                 plan_change(self.context.mesh(), &draft, current, foreign)
             };
             // A rollout leaves the stores only at its end.
+            let mut hold = Hold::default();
             if !draft.empty.is_empty()
                 && self
                     .context
@@ -345,10 +348,12 @@ impl Deployer {
                     .rollout
                     .is_none()
             {
-                self.hold_empty_stores(&draft.empty, self.check_change(&draft))
+                hold = self
+                    .hold_empty_stores(&draft.empty, self.check_change(&draft))
                     .await?;
             }
-            self.write_reviewed(&proposal, review, true, plan).await?
+            self.commit_held(hold, Box::pin(self.write_reviewed(&proposal, review, true, plan)))
+                .await?
         };
         drop(prepared.room);
         if !draft.request.options.dry_run {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use weft_servers::{Redis, eventually};
 
 use crate::support::apps::component;
-use crate::support::guests::{KV, SQL};
+use crate::support::guests::{BLOB, KV, SQL};
 use crate::support::lattice::{Lattice, hosts_of};
 use crate::support::{AppFile, Weft, assert_has};
 
@@ -38,6 +38,46 @@ async fn write_across(host: &Weft, change: impl Future) -> String {
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();
     response
+}
+
+/// Holds the writes through `links` to the store `one`, as the host that makes a change does. No links end the hold.
+async fn hold(host: &Weft, id: u32, links: &[&str]) {
+    let body = serde_json::json!({ "id": id, "provider": "default/shop/one", "links": links, "index": 0 })
+        .to_string();
+    let request = format!(
+        "POST /v1/providers/hold HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-type: application/json\r\n\
+         content-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+
+    let mut stream = UnixStream::connect(host.data.path().join("admin.sock"))
+        .await
+        .unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert_has(&response, "HTTP/1.1 200");
+}
+
+#[tokio::test]
+async fn blob_store_with_an_empty_container_is_not_empty() {
+    let on = |provider: &str| {
+        AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: shop, routes: [{{ actor: web }}],
+               actors: {{ web: {{ component: {}, links: {{ wasi:blobstore: {{ provider: {provider} }} }} }} }},
+               providers: {{ one: {{ backend: fs }}, two: {{ backend: fs }} }} }}",
+            component(BLOB)
+        ))
+    };
+    let host = Weft::app(&on("one"), &[]);
+
+    host.send("POST", "/container?container=c", "").await;
+    assert_has(
+        &host.cli_fails(3, &["deploy", &on("two").arg()]).await,
+        "The old store has data",
+    );
+    host.send("DELETE", "/container?container=c", "").await;
+    host.cli(&["deploy", &on("two").arg()]).await;
 }
 
 #[tokio::test]
@@ -125,6 +165,24 @@ async fn left_database_takes_migrations_and_needs_a_flag_while_another_actor_use
 
 mod slow {
     use super::*;
+
+    #[tokio::test]
+    async fn host_refuses_writes_until_it_learns_the_outcome_of_the_change_that_paused_them() {
+        let host = Weft::app(&app("provider: one", "redb", ""), &[]);
+        hold(&host, 1, &["default/shop/web default"]).await;
+        hold(&host, 2, &[]).await;
+
+        let refused = host.send("PUT", "/default/key", "late").await;
+        assert_has(refused.text(), "nothing was written");
+        assert_eq!(host.get("/default/key").await.status, 404);
+        let failed =
+            r#"weft_provider_duration_seconds_count{weft_provider="default/shop/one",weft_outcome="failed""#;
+        assert_eq!(host.metric(failed).await, Some(1.0));
+
+        hold(&host, 1, &[]).await;
+        let is_written = async || host.send("PUT", "/default/key", "kept").await.status == 200;
+        eventually("the store takes writes again", is_written).await;
+    }
 
     #[tokio::test]
     async fn first_write_on_another_host_is_refused_or_kept_whenever_it_comes() {

@@ -24,6 +24,7 @@ use weft_compose::key::{self, Key};
 use weft_compose::{HostName, SecretRecord};
 use weft_control::Store;
 use weft_control_plane::deploy::DeployError;
+use weft_control_plane::deploy::empty_stores::Hold;
 use weft_control_plane::desired::{Desired, read_all};
 use weft_control_plane::mesh::{Details, FetchFromHosts, Member, Mesh};
 use weft_control_plane::secret::Vault;
@@ -165,27 +166,34 @@ pub(crate) async fn import(
         let checked = admin.services.deployer.check_imported_routes(&archived);
         checked.map_err(|error| Problem::of_change(&error, ""))?;
     }
-    if !import.no_copy {
-        let checked = admin
-            .services
-            .deployer
-            .check_import(archived.clone(), replaced > 0 && !import.dry_run)
-            .await;
-        checked.map_err(|error| Problem::of_change(&error, ""))?;
-    }
     let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);
     let (mut entries, mut notes) =
         adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
     notes.extend(homes::place_warnings(mesh, &archived, &entries));
     homes::mark_providers_modified(&mut entries, Index(store.index().max(wanted.beyond).0 + 1));
 
+    let deployer = &admin.services.deployer;
+    let mut hold = Hold::default();
+    if !import.no_copy {
+        let checked = deployer
+            .check_import(archived, replaced > 0 && !import.dry_run)
+            .await;
+        hold = checked.map_err(|error| Problem::of_change(&error, ""))?;
+    }
+
     let records = entries.len() as u64;
     let index = if import.dry_run {
         store.index()
     } else {
         let entries = Some(entries);
-        let taken = store.take_over(TakeOver { entries, ..wanted }).await;
-        let index = taken.map_err(|error| Problem::of_change(&DeployError::Commit(error), ""))?;
+        let taken = async {
+            store
+                .take_over(TakeOver { entries, ..wanted })
+                .await
+                .map_err(DeployError::Commit)
+        };
+        let taken = deployer.commit_held(hold, taken).await;
+        let index = taken.map_err(|error| Problem::of_change(&error, ""))?;
         let by = sender.as_str();
         let from = import.store;
         tracing::warn!(by, from, records, replaced, %index, "replaced the control store's records from an archive");
