@@ -23,13 +23,14 @@ pub struct Limits {
     /// How long an invocation may wait in the queue before it is rejected.
     #[serde(rename = "queue_wait_ms", with = "as_ms")]
     pub queue_wait: Duration,
-    /// The time limit from a call's arrival to its result. For HTTP, it ends when the response headers are ready.
+    /// The time limit from a call's arrival to its result. For HTTP, it ends when the response headers are ready, and begins again
+    /// with each further piece of the request's body.
     #[serde(rename = "timeout_ms", with = "as_ms")]
     pub timeout: Duration,
-    /// How long a streamed response may go on after its head.
+    /// How long a request's body may keep arriving, and how long a streamed response may go on after its head.
     #[serde(rename = "stream_timeout_ms", with = "as_ms")]
     pub stream_timeout: Duration,
-    /// Processor time of one invocation, over all of its polls.
+    /// Processor time of one invocation, over all of its polls. It begins again when a body of its request makes progress.
     #[serde(rename = "cpu_time_ms", with = "as_ms")]
     pub cpu_time: Duration,
     /// Linear memory of one invocation in bytes, summed over all memories of its store.
@@ -52,9 +53,10 @@ pub struct Limits {
     /// HTTP requests that one instance of a WASI 0.3 handler may serve at the same time.
     #[serde(skip_serializing_if = "is_fresh")]
     pub instance_concurrency: u32,
-    /// Whether an invocation continues when its client disconnects before the response.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub ignore_client_abort: bool,
+    /// Whether an invocation continues (`true`) or is cancelled (`false`) when its client disconnects. Without a value, a handler
+    /// that has started is told, and runs to its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ignore_client_abort: Option<bool>,
 }
 
 impl Default for Limits {
@@ -79,13 +81,13 @@ impl Default for Limits {
             reuse: 1,
             reuse_idle: REUSE_IDLE_DEFAULT,
             instance_concurrency: 1,
-            ignore_client_abort: false,
+            ignore_client_abort: None,
         }
     }
 }
 
 impl Limits {
-    /// The keys of a manifest's `limits`, with the values as it writes them.
+    /// The keys of a manifest's `limits`, with the values as it writes them. A key without a value has an empty text.
     pub(crate) fn texts(&self) -> [(&'static str, String); 13] {
         let Self {
             concurrency,
@@ -115,7 +117,10 @@ impl Limits {
             ("reuse", reuse.to_string()),
             ("reuseIdle", duration_text(reuse_idle)),
             ("instanceConcurrency", instance_concurrency.to_string()),
-            ("ignoreClientAbort", ignore_client_abort.to_string()),
+            (
+                "ignoreClientAbort",
+                ignore_client_abort.map_or_default(|ignores| ignores.to_string()),
+            ),
         ]
     }
 }

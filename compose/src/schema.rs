@@ -39,7 +39,9 @@ fn with_defaults(object: &Object, defaults: &[(&str, String)]) -> Value {
     for key in object.keys {
         let mut value = shape(&key.shape);
         let range = value["description"].take();
-        let default = defaults.iter().find(|(name, _)| *name == key.name);
+        let default = defaults
+            .iter()
+            .find(|(name, text)| *name == key.name && !text.is_empty());
         let default = default.map(|(_, text)| format!("Default: {text}."));
         let about = [Some(key.about), default.as_deref(), range.as_str()];
         value["description"] = json!(about.into_iter().flatten().collect::<Vec<_>>().join(" "));

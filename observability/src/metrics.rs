@@ -23,6 +23,7 @@ mod readings;
 pub(crate) mod snapshot;
 mod table;
 pub(crate) mod text;
+mod upload;
 
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ pub use outcome::{
 };
 pub use readings::Readings;
 pub use snapshot::Value;
+pub use upload::Upload;
 
 /// The metrics that only a running host reports, to [`Readings`]. Tests with real hosts look for them.
 #[cfg(feature = "test-util")]

@@ -133,6 +133,8 @@ pub struct Counts {
     pub rejected: u64,
     /// The rejected requests of a route that have the status 429.
     pub limited: u64,
+    /// Requests whose client has left early, which are neither good nor errors.
+    pub unanswered: u64,
     /// The sum of the durations.
     pub nanos: u64,
     /// For a statement, the invocations that ran it.
@@ -215,6 +217,7 @@ impl Counts {
         );
         self.rejected = by(self.rejected, other.rejected);
         self.limited = by(self.limited, other.limited);
+        self.unanswered = by(self.unanswered, other.unanswered);
         self.nanos = by(self.nanos, other.nanos);
         self.invocations = by(self.invocations, other.invocations);
         self.loops = by(self.loops, other.loops);

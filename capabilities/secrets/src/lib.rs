@@ -9,10 +9,12 @@
 
 mod keyring;
 mod recovery;
+mod redaction;
 mod seal;
 mod value;
 
 pub use crate::keyring::{KeyFileError, Keyring};
 pub use crate::recovery::RecoveryKey;
+pub use crate::redaction::Redaction;
 pub use crate::seal::{Context, OVERHEAD, Recipient, RecipientError, RootKey, SealError, Sealed};
 pub use crate::value::{SECRET_LEN_MAX, Secret, TooLong};

@@ -265,7 +265,7 @@ pub(crate) static LIMITS: Object = Object {
         ),
         optional(
             "ignoreClientAbort",
-            "Continue an invocation when its client disconnects before the response.",
+            "Whether an invocation continues without being told (`true`) or is cancelled at once (`false`) when its client leaves. Without this key, a handler that has started is told, and runs to its end.",
             Shape::Bool,
         ),
     ],

@@ -386,7 +386,7 @@ impl Reader {
                 "log" => set(&mut limits.log_bytes, self.size(entry, &range::LOG_BYTES)),
                 "reuse" => set(&mut limits.reuse, self.count(entry, &range::REUSE).map(narrow)),
                 "reuseIdle" => set(&mut limits.reuse_idle, self.duration(entry, &range::REUSE_IDLE)),
-                "ignoreClientAbort" => set(&mut limits.ignore_client_abort, self.boolean(entry)),
+                "ignoreClientAbort" => limits.ignore_client_abort = self.boolean(entry),
                 "instanceConcurrency" => set(
                     &mut limits.instance_concurrency,
                     self.count(entry, &range::INSTANCE_CONCURRENCY).map(narrow),

@@ -70,6 +70,9 @@ pub struct HostFacts {
     /// The actors whose jobs the host is running. If the host stopped, those jobs would start again elsewhere.
     #[serde(default)]
     pub running_jobs: Option<Vec<String>>,
+    /// The number of uploads and streamed responses that the host serves or forwards.
+    #[serde(default)]
+    pub streams: u64,
     /// The queues whose tables the host can use.
     #[serde(default)]
     pub usable_queues: Option<Vec<UsableQueue>>,

@@ -134,6 +134,10 @@ pub struct StatsRow {
     /// In `routes`: the rejected requests that have the status 429.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited: Option<u64>,
+    /// In `routes` and `endpoints`: requests whose client has left within 5 s without an answer, or has broken its body off. They are
+    /// neither good nor errors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unanswered: Option<u64>,
     /// Calls per second.
     pub rate: f64,
     /// Median duration, interpolated in the buckets of the metrics; null if none was measured.
@@ -233,12 +237,15 @@ pub struct StatsSample {
 /// The HTTP requests in a 10-second interval.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RequestsSample {
-    /// Requests that were neither rejected nor failed.
+    /// Requests that were answered, and neither rejected nor failed.
     pub good: u64,
     /// Requests with a 4xx status.
     pub rejected: u64,
     /// Requests that failed.
     pub failed: u64,
+    /// Requests whose client has left early.
+    #[serde(default)]
+    pub unanswered: u64,
     /// Median time until the response headers.
     pub p50_ms: Option<f64>,
     /// 95th percentile of that time.

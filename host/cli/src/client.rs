@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod applied;
+pub(crate) mod content;
 pub(crate) mod lattice;
 pub(crate) mod lattice_args;
 pub(crate) mod member;

@@ -7,12 +7,15 @@
 //! [`queues`] decides which invocation is next. A slot is acquired for one invocation, never inside a loop that reads
 //! or accepts, because one actor without free slots must not block the others.
 //!
+//! A call whose sender waits also waits in that queue while the actor's guests use all processors ([`processors`]).
+//!
 //! An instance with several memories fills several slots of the pool. Its call takes all of them at once, because calls that
 //! waited while holding some could block each other.
 //!
 //! If nothing is waiting, acquiring a slot costs two atomic additions, to the actor's count and to the app's count.
 //! Releasing it costs two more. Only an app that exceeds its reservation touches a count that all apps share.
 
+mod processors;
 mod queues;
 mod share;
 mod slots;
@@ -29,6 +32,8 @@ use tokio::sync::oneshot;
 use weft_compose::{AppName, Limits};
 use weft_observability::metrics::ShedReason;
 
+pub use self::processors::Computing;
+use self::processors::Processors;
 use self::queues::Answer;
 use self::share::{ActorSlots, Taken};
 use self::slots::AppSlots;
@@ -45,6 +50,7 @@ pub struct Admission {
     weight: AtomicU32,
     /// Whether the last call that waited was shed, because no slot became free in time.
     is_stalled: AtomicBool,
+    processors: Processors,
     app: Arc<AppSlots>,
     slots: PoolSlots,
 }
@@ -99,6 +105,7 @@ impl Admission {
             queue_wait_ms: millis(limits.queue_wait).into(),
             weight: AtomicU32::new(1),
             is_stalled: AtomicBool::new(false),
+            processors: Processors::default(),
             app: slots.app(app),
             slots,
         })
@@ -182,7 +189,7 @@ impl Admission {
         } else {
             ShedReason::QueueFull
         })?;
-        let wait = Duration::from_millis(self.queue_wait_ms.load(Relaxed)).min(wait_max);
+        let wait = self.queue_wait().min(wait_max);
         let answer = tokio::time::timeout(wait, queued).await;
         self.is_stalled.store(answer.is_err(), Relaxed);
         answer.unwrap_or(Err(ShedReason::QueueTimeout))
@@ -194,7 +201,7 @@ impl Admission {
         if !is_stalled && self.waiting() < self.queue_len() {
             return guests::are_full();
         }
-        let is_full = self.try_admit(true).is_none();
+        let is_full = !self.has_processor() || self.try_admit(true).is_none();
         if is_stalled && !is_full {
             self.is_stalled.store(false, Relaxed);
         }
@@ -203,6 +210,10 @@ impl Admission {
 
     fn queue_len(&self) -> u32 {
         self.queue_len.load(Relaxed)
+    }
+
+    fn queue_wait(&self) -> Duration {
+        Duration::from_millis(self.queue_wait_ms.load(Relaxed))
     }
 
     /// Number of waiting calls.

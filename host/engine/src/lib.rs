@@ -6,12 +6,15 @@
 //! - [`settings`], [`system`]: the sizes that an operator sets for the process, and the limits of the machine.
 //! - [`memory`]: the allocator, and the total memory limit of guests.
 //! - [`engine`], [`profiler`]: wasmtime's settings, the pool of instances, the epoch ticker, and samples of guests' stacks.
-//! - [`timer`]: the timers of guests.
+//! - [`cpu`], [`timer`]: the processor time and the timers of guests.
 //! - [`admission`]: the slots of that pool, which apps share, and the queues of the calls that wait for a slot.
 //! - [`component`]: checks, describes, rewrites, preinitializes and compiles components, and caches their machine code.
+//! - [`clock`]: the monotonic clock of guests.
 
 pub mod admission;
+pub mod clock;
 pub mod component;
+pub mod cpu;
 pub mod digest;
 pub mod engine;
 pub mod memory;

@@ -2,17 +2,19 @@
 //!
 //! Such a request is a nested call: it uses the caller's snapshot, and counts towards the limit on chains of calls.
 
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, HOST};
 use http::{HeaderValue, Request, Response, StatusCode};
+use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use tokio_util::task::AbortOnDropHandle;
 use wasmtime_wasi_http::WasiBody;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
-use weft_observability::metrics::HttpRequest;
+use weft_observability::metrics::{HttpRequest, RequestResult, Upload};
 use weft_observability::trace::{Name, Span};
 use weft_runtime::actor_http::ActorHttp;
 use weft_runtime::callee::Callee;
@@ -43,13 +45,22 @@ impl ActorHttp for ActorRequests {
     ) -> BoxFuture<'a, Result<Response<WasiBody>, CallError>> {
         async move {
             let name = &caller.state.info(callee).name;
-            let entry = caller.state.enter(name, CallSource::Actor(&caller.actor.name));
+            let upload = (!request.body().is_end_stream()).then(Upload::begin);
+            let entry = caller
+                .state
+                .enter(name, CallSource::Actor(&caller.actor.name))
+                .with_upload(upload.as_ref());
             let callee = entry.canary().unwrap_or(callee);
-            let response = self.deliver(caller, callee, span, request, hosts).await;
-            entry.finish(match &response {
-                Ok(response) => CallEnding::of_status(response.status()),
-                Err(_) => CallEnding::Failed,
-            });
+            let response = self
+                .deliver(caller, callee, span, (request, upload.clone()), hosts)
+                .await;
+
+            let status = response
+                .as_ref()
+                .map_or(StatusCode::BAD_GATEWAY, Response::status);
+            let (status, waited) = Upload::excuse(upload.as_deref(), status.as_u16(), Duration::ZERO);
+            entry.finish(CallEnding::of_request(RequestResult::of(status, waited)));
+
             let response = response.map_err(|error| error.shown_to(caller.actor.name.app_prefix(), name));
             Ok(response?.map(|body| body.boxed_unsync()))
         }
@@ -63,7 +74,7 @@ impl ActorRequests {
         caller: &Invocation,
         callee: Callee,
         span: &Span,
-        mut request: Request<WasiBody>,
+        (mut request, upload): (Request<WasiBody>, Option<Arc<Upload>>),
         mut hosts: Option<&mut HostChoice<'_>>,
     ) -> Result<Response<ResponseBody>, CallError> {
         let info = caller.state.info(callee);
@@ -104,7 +115,8 @@ impl ActorRequests {
         {
             request.headers_mut().insert(HOST, host);
         }
-        let request = request.map(|body| RequestBody::of_host(body, info.clone(), &self.limits));
+        let mut request = request.map(|body| RequestBody::of_host(body, info.clone(), &self.limits));
+        request.body_mut().upload.clone_from(&upload);
 
         let others = caller
             .state
@@ -132,7 +144,7 @@ impl ActorRequests {
         let answered = self.tasks.tracker.spawn(async move {
             let measured = HttpRequest::new(request.method(), secure);
             let response = answer(&tasks, &call, scheme, Box::new(request)).await?;
-            let status = response.status().as_u16();
+            let (status, _) = Upload::excuse(upload.as_deref(), response.status().as_u16(), Duration::ZERO);
             call.actor
                 .metrics
                 .record_http(measured, status, call.span.respond(status, Instant::now()));

@@ -1,7 +1,7 @@
 //! Bodies of requests and responses.
 //!
 //! Owns the limits on a request's body (length and slowness), and the link from a response's body to the guest that
-//! writes it: when the client disconnects, the guest is cancelled.
+//! writes it: the guest learns of its progress, and of a client that leaves.
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -16,14 +16,16 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use tokio::time::{Instant, Sleep};
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::Error;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
+use weft_observability::metrics::Upload;
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::invocation::Invocation;
 
 use super::IngressLimits;
 use super::streams::{OpenStream, WaitingFor, set_waiting_for};
+use super::transfers::Transfer;
 
 /// A wait at least this long is a pause, and is excluded from the rate. A deliberately slow client keeps sending.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -42,6 +44,10 @@ pub struct RequestBody {
     peeked: Option<Box<Result<Frame<Bytes>, Error>>>,
     /// The invocation that reads the body.
     reader: Weak<Invocation>,
+    /// `None` if the body is empty.
+    pub(super) upload: Option<Arc<Upload>>,
+    /// Held while further pieces arrive.
+    transfer: Option<Transfer>,
 }
 
 /// Where a request's body comes from.
@@ -59,7 +65,7 @@ enum Source {
 ///
 /// A body without a length is produced while it is sent. A gRPC stream of one small message per second is normal, and
 /// its rate does not distinguish it from an attack. Such a body is bounded instead by the pause limit, the actor's
-/// `timeout` and `streamTimeout`, and the limits on connections and streams.
+/// `streamTimeout`, and the limits on connections and streams.
 struct Rate {
     /// 0 for no minimum.
     bytes_per_s: u64,
@@ -85,7 +91,10 @@ impl RequestBody {
         actor: Arc<ActorInfo>,
         limits: &IngressLimits,
     ) -> Self {
-        Self::of(Source::Host(inner), actor, Rate::new(limits, false, None))
+        Self {
+            upload: (!inner.is_end_stream()).then(Upload::begin),
+            ..Self::of(Source::Host(inner), actor, Rate::new(limits, false, None))
+        }
     }
 
     fn of(inner: Source, actor: Arc<ActorInfo>, rate: Rate) -> Self {
@@ -97,6 +106,8 @@ impl RequestBody {
             stream: None,
             peeked: None,
             reader: Weak::new(),
+            upload: None,
+            transfer: None,
         }
     }
 
@@ -115,6 +126,7 @@ impl RequestBody {
         let polled = Pin::new(&mut *self).poll_frame(&mut Context::from_waker(Waker::noop()));
         // The client is not late while nobody waits for it.
         self.rate.waiting = None;
+        self.upload.as_ref().inspect(|upload| upload.set_waiting(false));
         match polled {
             Poll::Ready(Some(Ok(frame))) if frame.is_data() && self.is_end_stream() => frame.into_data().ok(),
             Poll::Ready(Some(frame)) => {
@@ -210,9 +222,41 @@ impl Rate {
 }
 
 impl RequestBody {
-    /// Names the invocation whose response may break off without a fault of its own if this body fails.
+    /// Names the invocation whose limits follow the progress of this body, and which is not at fault if the body fails.
     pub(super) fn set_reader(&mut self, call: &Arc<Invocation>) {
-        self.reader = Arc::downgrade(call);
+        if let Some(upload) = &self.upload {
+            call.set_upload(upload);
+            self.reader = Arc::downgrade(call);
+        }
+    }
+
+    /// Passes the result of a poll on to those who judge the request.
+    fn report(&mut self, polled: &Poll<Option<Result<Frame<Bytes>, Error>>>) {
+        let Some(upload) = &self.upload else { return };
+        upload.set_waiting(polled.is_pending());
+
+        match polled {
+            Poll::Pending => {}
+            Poll::Ready(Some(Ok(_))) if upload.note_piece() => {
+                let reader = self.reader.upgrade();
+                reader.as_ref().inspect(|call| call.note_progress());
+                if self.is_end_stream() {
+                    self.transfer = None;
+                } else if self.transfer.is_none() {
+                    self.transfer = reader.map_or_else(
+                        || self.is_of_client().then(Transfer::begin),
+                        |call| Transfer::of(&call),
+                    );
+                }
+            }
+            Poll::Ready(Some(Ok(_))) => {}
+            Poll::Ready(Some(Err(_))) => {
+                upload.set_broken();
+                self.reader.upgrade().inspect(|call| call.causes.excuse_body());
+                self.transfer = None;
+            }
+            Poll::Ready(None) => self.transfer = None,
+        }
     }
 
     fn poll_within_limits(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
@@ -267,11 +311,7 @@ impl Body for RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let polled = self.poll_within_limits(cx);
-        if let Poll::Ready(Some(Err(_))) = polled
-            && let Some(call) = self.reader.upgrade()
-        {
-            call.causes.excuse_body();
-        }
+        self.report(&polled);
         polled
     }
 
@@ -300,13 +340,15 @@ pub struct ResponseBody {
     stream: Option<OpenStream>,
     /// The error with which the body ends at the next poll.
     failure: Option<Box<Error>>,
+    /// Held while more of the body may come.
+    pub(super) transfer: Option<Transfer>,
 }
 
 /// The guest that writes the body, or wrote it.
 struct Writer {
     call: Arc<Invocation>,
-    /// Cancels the guest if the body is dropped before its end.
-    cancel: Option<DropGuard>,
+    /// Tells the guest's task if the body is dropped before its end.
+    cancel: Option<CancellationToken>,
     announced: Option<u64>,
     /// Remaining bytes, if the response announced its length. In that case hyper drops the body without polling for its
     /// end.
@@ -321,18 +363,20 @@ impl ResponseBody {
             guest: None,
             stream: None,
             failure: None,
+            transfer: None,
         }
     }
 
     /// A body that the guest of `call` writes or has written, of `announced` bytes if that is known. Dropping it before
-    /// its end cancels the guest with `cancel`.
+    /// its end means that the client has left, which `cancel` tells a guest that still runs.
     pub(crate) fn of_guest(
         inner: HyperOutgoingBody,
         call: Arc<Invocation>,
-        cancel: Option<DropGuard>,
+        cancel: Option<CancellationToken>,
         announced: Option<u64>,
     ) -> Self {
         Self {
+            transfer: cancel.as_ref().and_then(|_| Transfer::of(&call)),
             inner,
             guest: Some(Writer {
                 call,
@@ -351,11 +395,10 @@ impl ResponseBody {
         self
     }
 
-    /// Registers `body_failed` to be called if the body ends with an error, unless that is known to be the client's fault.
-    pub(super) fn on_error(&mut self, body_failed: impl Fn() + Send + 'static) {
-        let writer = self.guest.as_ref().map(|guest| guest.call.clone());
+    /// Registers `body_failed` to be called if the body ends with an error, unless the request's `upload` has broken off.
+    pub(super) fn on_error(&mut self, upload: Option<Arc<Upload>>, body_failed: impl Fn() + Send + 'static) {
         let inner = std::mem::take(&mut self.inner).map_err(move |error| {
-            if !writer.as_ref().is_some_and(|call| call.causes.is_body_excused()) {
+            if !upload.as_ref().is_some_and(|upload| upload.is_broken()) {
                 body_failed();
             }
             error
@@ -370,19 +413,22 @@ impl ResponseBody {
 
     /// Unlinks the guest: once its response has ended, it continues to its end, within its limits.
     fn detach_guest(&mut self) {
-        if let Some(cancel) = self.guest.take().and_then(|guest| guest.cancel) {
-            cancel.disarm();
-        }
+        self.guest = None;
     }
 }
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
         // hyper drops a body that says it has ended without polling for the end. The client has not left in that case.
-        if self.guest.as_ref().is_some_and(|guest| guest.cancel.is_some())
-            && (self.inner.is_end_stream() || self.inner.size_hint().exact() == Some(0))
+        if let Some(Writer {
+            call,
+            cancel: Some(cancel),
+            ..
+        }) = &self.guest
+            && !(self.inner.is_end_stream() || self.inner.size_hint().exact() == Some(0))
         {
-            self.detach_guest();
+            call.leave_stream();
+            cancel.cancel();
         }
     }
 }
@@ -466,6 +512,7 @@ impl Body for ResponseBody {
             None => self.detach_guest(),
             Some(Ok(frame)) => {
                 let len = frame.data_ref().map_or(0, Bytes::len) as u64;
+                guest.call.note_progress();
                 guest.remaining = guest.remaining.map(|remaining| remaining.saturating_sub(len));
                 if frame.is_trailers() || guest.remaining == Some(0) {
                     self.detach_guest();

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use turns::{InTurn, Turns};
 use weft_engine::engine;
 use weft_os::platform;
-use weft_runtime::actor_info::ActorInfo;
+use weft_runtime::invocation::Invocation;
 use weft_runtime::reclaim;
 
 /// The niceness of busy threads relative to the threads that serve connections. At 10, a busy thread gets a tenth as
@@ -32,6 +32,7 @@ pub struct BusyThreads {
     pub runtime: Handle,
     starvation: Arc<Starvation>,
     turns: Arc<Turns>,
+    count: u32,
 }
 
 impl BusyThreads {
@@ -68,6 +69,7 @@ impl BusyThreads {
             runtime,
             starvation: Starvation::new(Handle::current()),
             turns: Turns::new(count),
+            count: u32::try_from(count.max(1)).map_err(io::Error::other)?,
         })
     }
 
@@ -80,13 +82,15 @@ impl BusyThreads {
         }
     }
 
-    /// Wraps a guest of `actor` so that it takes turns with all other CPU-bound guests.
-    pub(crate) fn in_turn<O>(&self, guest: GuestFuture<O>, actor: &ActorInfo) -> GuestFuture<O>
+    /// Wraps the guest of `call` so that it takes turns with all other CPU-bound guests.
+    pub(crate) fn in_turn<O>(&self, guest: GuestFuture<O>, call: &Invocation) -> GuestFuture<O>
     where
         O: Send + 'static,
     {
         static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        let guest = InTurn::new(guest, self.turns.clone(), HASH.hash_one(actor.name.as_str()));
+        let computing = call.target().actor.admission.count_computing(self.count);
+        let guest = InTurn::new(guest, self.turns.clone(), HASH.hash_one(call.actor.name.as_str()))
+            .counted_as(computing);
         self.starvation.clone().watch(Box::pin(guest))
     }
 }

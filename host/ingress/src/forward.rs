@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use http::{Request, Response};
+use http_body::Body as _;
 use weft_capabilities::sql::consistency::Consistency;
 use weft_lattice::rpc;
 use weft_observability::Outcome;
@@ -22,6 +23,7 @@ use weft_runtime::trace_context::wire_trace;
 
 use super::body::{RequestBody, ResponseBody};
 use super::invoke::GuestTasks;
+use super::transfers::Transfer;
 use crate::lattice_http::{HTTP, Leaving, exchange};
 
 /// The origin of a forwarded request.
@@ -48,8 +50,8 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// Sends `request` to `remote`. Dropping the future ends the guest there: hyper does so when the client disconnects.
-/// If the actor ignores such clients, the request is still delivered.
+/// Sends `request` to `remote`. Dropping the future tells that host that the client has left. If the actor ignores such clients, the
+/// request is still delivered.
 ///
 /// # Errors
 /// [`CallError`]
@@ -82,8 +84,22 @@ pub(crate) async fn forward(
 
     let writes = RemoteWrites::begin(sender.consistency, &mut call);
     let drain = Some(tasks.tracker.token());
-    let answered = if remote.limits().ignore_client_abort {
-        let sent = async move { exchange(&reach, call, secure, request, Leaving::IsIgnored, drain).await };
+    let upload_max = remote
+        .limits()
+        .stream_timeout
+        .saturating_sub(remote.limits().timeout);
+    let answered = if remote.limits().ignore_client_abort == Some(true) {
+        let sent = async move {
+            exchange(
+                &reach,
+                call,
+                secure,
+                request,
+                (Leaving::IsIgnored, upload_max),
+                drain,
+            )
+            .await
+        };
         let detached = tasks
             .tracker
             .spawn(tasks.abort.clone().run_until_cancelled_owned(sent));
@@ -93,7 +109,15 @@ pub(crate) async fn forward(
             .flatten()
             .ok_or(CallError::started(ErrorKind::Unavailable))?
     } else {
-        exchange(&reach, call, secure, request, Leaving::Cancels, drain).await
+        exchange(
+            &reach,
+            call,
+            secure,
+            request,
+            (Leaving::Cancels, upload_max),
+            drain,
+        )
+        .await
     };
     writes.end(answered.as_ref().map(|(_, answer)| answer));
     let (mut response, answer) = answered.map_err(failed)?;
@@ -107,7 +131,11 @@ pub(crate) async fn forward(
     }
     span.describe(|| [("weft.call.path", path(answer.ring).as_str().into())]);
 
-    Ok(response.map(ResponseBody::finished))
+    let mut response = response.map(ResponseBody::finished);
+    if sender.hops == 0 && response.body().size_hint().exact().is_none() {
+        response.body_mut().transfer = Some(Transfer::begin());
+    }
+    Ok(response)
 }
 
 /// Sends a request that this host has shed to another host of its actor. A request that was forwarded already is rejected,

@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_capabilities::sql::consistency::Consistency;
-use weft_observability::metrics::{HttpRequest, NO_STATUS, Timing, Value};
+use weft_observability::metrics::{HttpRequest, NO_STATUS, RequestResult, Timing, Upload, Value};
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_observability::{ActorMetrics, HostMetrics, Outcome};
 use weft_runtime::actor_info::ActorInfo;
@@ -133,17 +133,17 @@ impl<'s> Routed<'s> {
         self,
         metrics: &ActorMetrics,
         response: &mut Response<ResponseBody>,
-        (request, timing): Measured,
+        (request, status, timing): Measured,
     ) {
         if let Some(choice) = self.choice {
-            choice.finish(response);
+            choice.finish(RequestResult::of(status, timing.duration), response);
         }
-        metrics.record_route(name_of(self.route), request, response.status().as_u16(), timing);
+        metrics.record_route(name_of(self.route), request, status, timing);
     }
 }
 
-/// The measurements of a request, apart from its route and its status.
-pub(super) type Measured = (HttpRequest, Timing);
+/// The measurements of a request, with the status that counts for it.
+pub(super) type Measured = (HttpRequest, u16, Timing);
 
 fn name_of(route: &Route) -> [&str; 2] {
     [route.host.as_deref().unwrap_or_default(), &route.path]
@@ -154,6 +154,7 @@ struct Asked<'a> {
     route: &'a Route,
     path: Option<PathAndQuery>,
     request: HttpRequest,
+    upload: Option<Arc<Upload>>,
 }
 
 impl Asked<'_> {
@@ -177,13 +178,9 @@ impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         let Self(asked, span, metrics) = self;
         span.set_attributes(asked.attributes());
-        span.abandon(Instant::now());
-        metrics.record_route(
-            name_of(asked.route),
-            asked.request,
-            NO_STATUS,
-            span.started().elapsed().into(),
-        );
+        let (status, waited) = Upload::excuse(asked.upload.as_deref(), NO_STATUS, span.started().elapsed());
+        span.abandon_after(waited);
+        metrics.record_route(name_of(asked.route), asked.request, status, waited.into());
     }
 }
 
@@ -244,6 +241,7 @@ impl Client {
             stream.set_unread_body(has_body);
             if has_body {
                 request.extensions_mut().insert(stream.clone());
+                request.extensions_mut().insert(Upload::begin());
             }
 
             let version = request.version();
@@ -456,6 +454,7 @@ impl Handler {
             route,
             path: head.uri.path_and_query().cloned(),
             request: HttpRequest::new(&head.method, secure),
+            upload: head.extensions.remove(),
         };
 
         let of_response = consistency.clone();
@@ -463,13 +462,19 @@ impl Handler {
             if let Some(positions) = of_response.and_then(|consistency| consistency.for_client()) {
                 position::add_to_response(&positions, secure, response.headers_mut());
             }
-            let timing = span.respond(response.status().as_u16(), Instant::now());
+
+            let now = Instant::now();
+            let (status, waited) =
+                Upload::excuse(asked.upload.as_deref(), response.status().as_u16(), now - arrived);
+            let mut timing = span.respond(status, now);
+            timing.duration = waited;
             span.describe(|| asked.attributes());
-            (response, (asked.request, timing))
+            (response, (asked.request, status, timing))
         };
 
         let mut body = body.into_request_body(info.clone(), &self.limits, head.version);
         body.stream = head.extensions.remove();
+        body.upload.clone_from(&asked.upload);
         let mut request = Request::from_parts(head, body);
         let of_manifest = ManifestRoute {
             path: route.path.as_str().into(),

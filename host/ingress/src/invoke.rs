@@ -3,10 +3,13 @@
 //! The guest runs in the connection's task until it produces the response head, so that a simple request wakes no other
 //! thread. A CPU-bound guest is moved to separate threads ([`super::busy`]). After the head, the guest continues in a
 //! separate task, for example to write the body. For a client's request, that task stays on the connection's thread.
-//! It ends when the guest returns, the stream's deadline passes, the client disconnects or the host stops.
+//! It ends when the guest returns, the stream's deadline passes or the host stops. [`departure`] handles a client that leaves.
+
+mod departure;
 
 use std::fmt::Debug;
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -28,15 +31,17 @@ use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::{Error, WasiHttpView as _};
 use weft_engine::admission::Permit;
+use weft_engine::cpu::COMPUTED_LONG;
 use weft_engine::engine::Abi;
 use weft_observability::metrics::RequestResult;
 use weft_runtime::artifact::lazy::ComponentGuard;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::{LiveInstance, watch_threads};
-use weft_runtime::invocation::{COMPUTED_LONG, Invocation, Metered};
+use weft_runtime::invocation::{Invocation, Metered};
 use weft_runtime::record::{Answer, Record, classify};
 use weft_runtime::service::{self, shared};
 
+use self::departure::{Stage, Unanswered};
 use super::body::{RequestBody, ResponseBody, may_have_content};
 use super::busy::{BusyThreads, GuestFuture};
 use super::capture::Observers;
@@ -110,7 +115,7 @@ impl GuestTasks {
         }
 
         let threads = &self.busy;
-        let in_turn = threads.in_turn(guest, &call.actor);
+        let in_turn = threads.in_turn(guest, call);
         let runtime = threads.for_guest().clone();
         // The guest must outlive `expire`, or its thread could record the timeout as a cancellation.
         let mut moved = AbortOnDropHandle::new(self.tracker.spawn_on(in_turn, &runtime));
@@ -221,7 +226,7 @@ impl ResponseCell {
         match RequestResult::of(self.0.lock().status, std::time::Duration::ZERO) {
             RequestResult::Failed => Answer::Failure,
             RequestResult::Rejected => Answer::Rejection,
-            RequestResult::Good => Answer::Other,
+            RequestResult::Good | RequestResult::Unanswered => Answer::Other,
         }
     }
 
@@ -256,7 +261,7 @@ impl Guest {
     /// Makes the guest take turns with others that compute.
     fn take_turns(mut self, threads: &BusyThreads) -> Self {
         self.in_turn = true;
-        self.future = threads.in_turn(self.future, &self.call.actor);
+        self.future = threads.in_turn(self.future, &self.call);
         self
     }
 
@@ -275,10 +280,15 @@ impl Guest {
         if let Some(response) = self.cell.take() {
             return Poll::Ready(Head::Streams(response));
         }
-        let deadline = self.call.answer_due;
+
+        // A piece of the request's body may have moved the deadline since the timer was set.
+        let due = self.call.head_due().into();
         let timer = self
             .timer
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline.into())));
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(due)));
+        if timer.deadline() != due {
+            timer.as_mut().reset(due);
+        }
         timer.as_mut().poll(cx).map(|()| Head::Late)
     }
 }
@@ -286,8 +296,8 @@ impl Guest {
 /// Calls the actor of `call` with `request`, and waits for the response head. The request is boxed because every nested
 /// future would otherwise reserve space for a copy.
 ///
-/// hyper drops the future when the client disconnects, which cancels the guest and frees its slot. If the actor sets
-/// `ignore_client_abort`, the guest runs to completion instead.
+/// hyper drops the future when the client disconnects. A request that waits in the queue is then dropped, and a guest that has
+/// started continues. The actor's `ignore_client_abort` keeps or drops both.
 ///
 /// # Errors
 /// [`CallError`]; it has been logged and counted.
@@ -297,7 +307,7 @@ pub async fn answer(
     scheme: Scheme,
     request: Box<Request<RequestBody>>,
 ) -> Result<Response<ResponseBody>, CallError> {
-    if !call.actor.limits.ignore_client_abort {
+    if call.actor.limits.ignore_client_abort != Some(true) {
         return invoke(tasks, call, scheme, request).await;
     }
     let own_tasks = tasks.clone();
@@ -308,14 +318,16 @@ pub async fn answer(
             () = own_tasks.abort.cancelled() => Err(CallError::started(ErrorKind::Unavailable)),
         }
     };
+    let leaves = DropGuard::new(call, |call| call.leave_unanswered());
     let ended = tasks.tracker.spawn_on(detached, &tasks.shared).await;
+    DropGuard::dismiss(leaves);
     ended.map_err(|error| CallError {
         source: Some(error.into()),
         ..CallError::started(ErrorKind::Unavailable)
     })?
 }
 
-/// Like [`answer`], but dropping the future always cancels the guest.
+/// Like [`answer`], but dropping the future always removes the request from the queue.
 ///
 /// # Errors
 /// [`CallError`]; it has been logged and counted.
@@ -326,12 +338,16 @@ async fn invoke(
     mut request: Box<Request<RequestBody>>,
 ) -> Result<Response<ResponseBody>, CallError> {
     let mut record = Record::new(call.clone());
+    call.expect_stream();
+
     let admission = &call.target().actor.admission;
-    let slot = if let Some(slot) = admission.try_admit(call.hops == 0) {
+    let slot = if admission.has_processor()
+        && let Some(slot) = admission.try_admit(call.hops == 0)
+    {
         record.admitted = Some(Duration::ZERO);
         slot
     } else {
-        let admitted = call.target().admit(call.hops == 0, call.answer_due);
+        let admitted = call.admit();
         // Boxed, so that the timer does not enlarge the future of every request.
         let Ok(admitted) = Box::pin(tokio::time::timeout_at(call.answer_due.into(), admitted)).await else {
             return record.finish(Err(CallError::refused(ErrorKind::Deadline, None)));
@@ -349,11 +365,9 @@ async fn invoke(
         }
     };
 
-    call.expect_stream();
     request.body_mut().set_reader(call);
-    let method = request.method().clone();
     let is_of_client = request.body().is_of_client();
-    let cell = ResponseCell::of(method.clone());
+    let cell = ResponseCell::of(request.method().clone());
     let sharing = shared::is_shared(call).then(|| Box::new(tasks.clone()));
     let guest = run_guest(sharing, record, slot, cell.clone(), scheme, request);
     let guest = Metered::new(call.clone(), guest);
@@ -365,7 +379,14 @@ async fn invoke(
         cell,
         timer: None,
     };
-    let (guest, head) = until_head(tasks, guest).await?;
+    let (guest, head) = Unanswered::new(tasks, Stage::Here(guest)).until_head().await?;
+    response_of(tasks, guest, head)
+}
+
+/// Returns the response of a guest that has reached its `head`, and lets the guest continue.
+fn response_of(tasks: &GuestTasks, guest: Guest, head: Head) -> Result<Response<ResponseBody>, CallError> {
+    let call = guest.call.clone();
+    let method = guest.cell.0.lock().method.clone();
 
     let end = || call.begin_stream();
     match head {
@@ -381,7 +402,7 @@ async fn invoke(
                 if let Some(unread) = unread.filter(|_| call.tape.is_some()) {
                     tasks.tracker.spawn_on(discard(unread), &tasks.shared);
                 }
-                Ok(response.map(|body| ResponseBody::of_guest(body, call.clone(), None, announced)))
+                Ok(response.map(|body| ResponseBody::of_guest(body, call, None, announced)))
             }
             _ => Err(ended
                 .err()
@@ -398,14 +419,13 @@ async fn invoke(
             // A response without content is complete after its head, so a dropped body does not mean that the client
             // left.
             let is_whole = unread.is_some() || announced == Some(0);
-            let outlives_body = is_whole || call.actor.limits.ignore_client_abort;
-            let guard = (!outlives_body).then(|| client_gone.clone().drop_guard());
+            let guard = (!is_whole).then(|| client_gone.clone());
 
             tasks.finish(guest, end(), client_gone);
             if let Some(unread) = unread {
                 tasks.tracker.spawn_on(discard(unread), &tasks.shared);
             }
-            Ok(response.map(|body| ResponseBody::of_guest(body, call.clone(), guard, announced)))
+            Ok(response.map(|body| ResponseBody::of_guest(body, call, guard, announced)))
         }
         Head::Streams(_) => {
             tasks.finish(guest, end(), CancellationToken::new());
@@ -465,48 +485,6 @@ async fn discard(mut body: HyperOutgoingBody) {
     while let Some(Ok(_)) = body.frame().await {}
 }
 
-/// Runs a guest on the connection's thread until it produces the response head. A guest that computes for longer than a
-/// tick is moved to the busy threads, so that it does not delay the thread's other connections. If the actor's recent
-/// calls were CPU-bound, the guest starts on the busy threads, because a single instruction can block a thread for many
-/// ticks.
-async fn until_head(tasks: &GuestTasks, mut guest: Guest) -> Result<(Guest, Head), CallError> {
-    let call = guest.call.clone();
-    let is_tried = !call.actor.cpu_bound.is_likely();
-    if is_tried {
-        let head = poll_fn(|cx| {
-            COMPUTED_LONG.set(false);
-            match guest.poll_head(cx) {
-                Poll::Ready(head) => Poll::Ready(Some(head)),
-                Poll::Pending if COMPUTED_LONG.get() => Poll::Ready(None),
-                Poll::Pending => Poll::Pending,
-            }
-        });
-
-        if let Some(head) = head.await {
-            return Ok((guest, head));
-        }
-        call.actor.cpu_bound.record(true);
-    }
-
-    let mut guest = guest.take_turns(&tasks.busy);
-    let moved = tasks.tracker.spawn_on(
-        async move {
-            let head = poll_fn(|cx| guest.poll_head(cx)).await;
-            if !is_tried {
-                call.actor.cpu_bound.record(call.cpu.had_long_poll());
-            }
-            (guest, head)
-        },
-        tasks.busy.for_guest(),
-    );
-
-    // This fails only if the host ends, or if polling panicked, which was logged then.
-    AbortOnDropHandle::new(moved).await.map_err(|error| CallError {
-        source: Some(error.into()),
-        ..CallError::started(ErrorKind::Unavailable)
-    })
-}
-
 /// Runs a guest after its response's head, until `end` at most.
 async fn finish(tasks: GuestTasks, mut guest: Guest, end: Instant, client_gone: CancellationToken) {
     let Guest {
@@ -526,9 +504,19 @@ async fn finish(tasks: GuestTasks, mut guest: Guest, end: Instant, client_gone: 
         }
     });
 
+    let grace = async {
+        client_gone.cancelled().await;
+        match call.end_of_grace() {
+            Some(end) => tokio::time::sleep_until(end.into()).await,
+            // A shared instance has no client, and ends with its last request.
+            None if !call.is_request() => {}
+            None => std::future::pending().await,
+        }
+    };
+
     let is_over = tokio::select! {
         is_over = polled => is_over,
-        () = client_gone.cancelled() => true,
+        () = grace => true,
         () = tasks.abort.cancelled() => {
             call.fail();
             true

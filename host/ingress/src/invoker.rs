@@ -215,7 +215,7 @@ impl Invoker {
         let request = request.body(body).map_err(|error| refused(&error.to_string()))?;
         let response = answer(&self.tasks, call, Scheme::Http, Box::new(request)).await;
         let (head, mut body) = response.map_err(|error| failed(&error))?.into_parts();
-        // Read the whole body, because dropping the response would cancel the guest.
+        // Read the whole body, because the guest would otherwise take its client for gone.
         let read = async {
             while body.frame().await.transpose().ok()?.is_some() {}
             Some(())

@@ -7,6 +7,7 @@
 mod pieces;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{TryStreamExt as _, stream};
@@ -42,7 +43,7 @@ pub fn whole(bytes: Bytes) -> HostBody {
 /// What happens to the rest of a request's body if its client leaves during the response.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Leaving {
-    /// The rest is dropped, because the handler is cancelled.
+    /// The rest is dropped, because the client has broken it off.
     Cancels,
     /// The rest is delivered.
     IsIgnored,
@@ -61,16 +62,25 @@ pub async fn send<B>(
 where
     B: Body<Data = Bytes, Error = Error> + Send + Unpin + 'static,
 {
-    exchange(reach, call, secure, request, Leaving::Cancels, None).await
+    exchange(
+        reach,
+        call,
+        secure,
+        request,
+        (Leaving::Cancels, Duration::ZERO),
+        None,
+    )
+    .await
 }
 
-/// Like [`send`], with a choice of what a client's leaving does. `drain` is held until the request's body has been sent.
+/// Like [`send`], with a choice of what a client's leaving does. A body that is sent in pieces moves the deadline by `upload_max`,
+/// because the other host follows its progress. `drain` is held until the request's body has been sent.
 pub(crate) async fn exchange<B>(
     reach: &GroupClient,
     mut call: Call,
     secure: bool,
     request: Request<B>,
-    leaving: Leaving,
+    (leaving, upload_max): (Leaving, Duration),
     drain: Option<TaskTrackerToken>,
 ) -> Result<(Response<HostBody>, Answer), Failure>
 where
@@ -85,6 +95,9 @@ where
             .min(reach.targets.payload_len_max()),
     );
     let rest = inline.is_none().then_some(begun);
+    if rest.is_some() {
+        call.deadline += upload_max;
+    }
 
     let request = HttpRequest {
         method: head.method.as_str().to_owned(),

@@ -32,6 +32,7 @@ pub mod schedule_state;
 mod spin_headers;
 pub mod streams;
 pub mod tls;
+pub mod transfers;
 pub mod triggers;
 mod web;
 pub mod workers;

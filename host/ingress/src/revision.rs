@@ -1,9 +1,12 @@
 //! Chooses the revision for a request during a rollout, and keeps each client on the same revision.
 
+use std::sync::Arc;
+
 use http::header::{CACHE_CONTROL, SET_COOKIE};
 use http::{HeaderName, HeaderValue, Request, Response};
 use ipnet::IpNet;
 use weft_compose::rollout::Affinity;
+use weft_observability::metrics::{RequestResult, Upload};
 use weft_runtime::entry::{CallEnding, Entry};
 use weft_runtime::rollout::Split;
 use weft_runtime::routes::{Route, Routes};
@@ -25,6 +28,7 @@ pub(super) struct Choice<'s> {
     header: Option<(HeaderName, HeaderValue)>,
     /// The random number that stands for the client, if the request does not identify it.
     pub(super) draw: u32,
+    upload: Option<Arc<Upload>>,
 }
 
 impl<'s> Choice<'s> {
@@ -55,6 +59,7 @@ impl<'s> Choice<'s> {
                 entry: None,
                 header: route.map(|_| (REVISION, named.into())),
                 draw,
+                upload: None,
             };
         }
 
@@ -76,10 +81,12 @@ impl<'s> Choice<'s> {
             }
         };
 
+        let upload = request.extensions().get();
         Self {
             route: route.filter(|_| is_taken),
             split,
-            entry: route.map(|_| Entry::of_request(split, is_taken)),
+            entry: route.map(|_| Entry::of_request(split, is_taken).with_upload(upload)),
+            upload: upload.cloned(),
             header,
             draw,
         }
@@ -91,14 +98,16 @@ impl<'s> Choice<'s> {
     }
 
     /// Counts the response for the rollout, and adds the affinity cookie or the revision header.
-    pub(super) fn finish(self, response: &mut Response<ResponseBody>) {
+    pub(super) fn finish(self, result: RequestResult, response: &mut Response<ResponseBody>) {
         if let Some(entry) = self.entry {
-            let ending = CallEnding::of_status(response.status());
+            let ending = CallEnding::of_request(result);
             entry.finish(ending);
             if ending == CallEnding::Served {
                 let stats = self.split.stats.clone();
                 let is_new = self.route.is_some();
-                response.body_mut().on_error(move || stats.add_error(is_new));
+                response
+                    .body_mut()
+                    .on_error(self.upload, move || stats.add_error(is_new));
             }
         }
         // An immutable asset is equal in both revisions, and a shared cache would give its cookie to all clients.

@@ -404,7 +404,11 @@ impl Exchange<'_> {
         } else {
             self.routed.uncounted()
         };
-        routed.finish(&self.web.metrics, &mut response, (measured, timing));
+        routed.finish(
+            &self.web.metrics,
+            &mut response,
+            (measured, status.as_u16(), timing),
+        );
         response
     }
 }

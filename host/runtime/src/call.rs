@@ -444,7 +444,7 @@ pub async fn run_admitted<S: Step>(
     let mut record = Record::new(call.clone());
     let _permit = match permit {
         Some(permit) => permit,
-        None => match call.target().admit(call.hops == 0, call.answer_due).await {
+        None => match call.admit().await {
             Ok(permit) => permit,
             Err(reason) => return Err(record.shed(reason)),
         },

@@ -10,7 +10,7 @@ use weft_capabilities::sql::consistency::Consistency;
 use weft_compose::{ActorName, Limits};
 use weft_engine::admission::Permit;
 use weft_lattice::envelope::{Failure, FailureKind};
-use weft_observability::metrics::{RequestResult, ShedReason};
+use weft_observability::metrics::{RequestResult, ShedReason, Upload};
 
 use crate::callee::{ActorIndex, Callee};
 use crate::error::{CallError, ErrorKind};
@@ -83,10 +83,12 @@ impl CallEnding {
     }
 
     /// The ending of an HTTP request. The host answers a request that it rejects with a status of 500 or more.
-    pub fn of_status(status: http::StatusCode) -> Self {
-        Self::failed_if(
-            RequestResult::of(status.as_u16(), std::time::Duration::ZERO) == RequestResult::Failed,
-        )
+    pub fn of_request(result: RequestResult) -> Self {
+        match result {
+            RequestResult::Good | RequestResult::Rejected => Self::Served,
+            RequestResult::Failed => Self::Failed,
+            RequestResult::Unanswered => Self::Unrelated,
+        }
     }
 
     /// Like `self`, but a served call has failed if the guest has reported a failure.
@@ -119,6 +121,14 @@ impl<'s> Entry<'s> {
             canary: None,
             counted: Some(split.stats.begin(is_new)),
         }
+    }
+
+    /// Keeps the time that the request's body takes to arrive from counting against the revision.
+    pub fn with_upload(mut self, upload: Option<&Arc<Upload>>) -> Self {
+        if let Some(counted) = &mut self.counted {
+            counted.upload = upload.cloned();
+        }
+        self
     }
 
     /// The actor of the new revision, if that revision gets the call.
@@ -220,14 +230,18 @@ impl ActorState {
             return Ok(permit);
         }
 
+        admission.admit_within(is_root, self.wait_max(is_root, due)).await
+    }
+
+    /// How long a call that is `due` may wait in the queue.
+    pub(crate) fn wait_max(&self, is_root: bool, due: Instant) -> Duration {
         let left = due.saturating_duration_since(Instant::now());
-        let wait_max = match self.other_hosts() {
+        match self.other_hosts() {
             Some(_) => left / 2,
             None if is_root => left - SHED_MARGIN.min(left / 4),
             // The timer of its deadline ends the wait of a nested call.
             None => Duration::MAX,
-        };
-        admission.admit_within(is_root, wait_max).await
+        }
     }
 }
 
@@ -324,7 +338,7 @@ mod tests {
                     CallEnding::of_call(result),
                     CallEnding::of_repeatable(result, &Limits::default(), &Limits::default()),
                     CallEnding::of_reply(&reply),
-                    CallEnding::of_status(*status),
+                    CallEnding::of_request(RequestResult::of(status.as_u16(), Duration::ZERO)),
                 ] {
                     let split = split();
                     let entry = source.map_or_else(

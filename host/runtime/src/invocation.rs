@@ -8,6 +8,7 @@ mod activity;
 pub(crate) mod after_response;
 pub(crate) mod awaited;
 mod causes;
+mod client;
 mod guest_spans;
 mod jobs;
 mod log;
@@ -16,10 +17,9 @@ mod report;
 mod reported_telemetry;
 pub(crate) mod start_up;
 
-use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -27,9 +27,9 @@ use weft_capabilities::sql::consistency::Consistency;
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::server_error::ServerError;
 use weft_compose::ActorName;
-use weft_engine::engine::{EPOCH_TICK, keep_ticking};
-use weft_engine::memory::guests::image::WriteMeter;
-use weft_observability::metrics::{RequestResult, nanos};
+use weft_engine::admission::Permit;
+use weft_engine::cpu::CpuAccount;
+use weft_observability::metrics::{RequestResult, ShedReason};
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_observability::{logs, verbosity};
@@ -40,6 +40,8 @@ pub use self::activity::{Activity, FrameworkRoute, ManifestRoute};
 use self::after_response::AfterResponse;
 use self::awaited::AwaitedCalls;
 pub use self::causes::Causes;
+use self::client::Client;
+
 pub(crate) use self::guest_spans::GuestSpans;
 pub use self::jobs::{CurrentJob, JobContext};
 pub use self::log::LogLine;
@@ -104,7 +106,7 @@ pub struct Invocation {
     pub hops: u8,
     /// When it arrived.
     pub arrived: Instant,
-    /// When its answer is due. For an HTTP request, that is the head of the response.
+    /// When its answer is due. For an HTTP request, that is the head of the response, and [`Self::head_due`] can be later.
     pub answer_due: Instant,
     /// When it must end, once it has sent the head of a response.
     stream_end: OnceLock<Instant>,
@@ -142,6 +144,7 @@ pub struct Invocation {
     pub(crate) awaited: OnceLock<Box<AwaitedCalls>>,
     /// The start-up that its guest runs first, if there is one.
     pub(crate) start_up: StartUp,
+    client: Client,
     after_response: AfterResponse,
     new_calls: NewCalls,
     expired: AtomicBool,
@@ -156,17 +159,37 @@ impl Invocation {
     /// When the invocation must end. Sending the head of a response moves this to the end of the stream.
     #[inline]
     pub fn deadline(&self) -> Instant {
-        self.stream_end.get().copied().unwrap_or(self.answer_due)
+        match self.stream_end.get() {
+            Some(end) => self.end_of_grace().map_or(*end, |grace| grace.min(*end)),
+            None => self.head_due(),
+        }
     }
 
     /// The deadline of a transaction, which may begin before the head of a response and last into its stream.
     pub(crate) fn transaction_deadline(&self) -> Instant {
         match self.stream_end.get() {
-            None if self.may_stream.load(Ordering::Relaxed) => {
-                self.answer_due + self.actor.limits.stream_timeout
-            }
+            None if self.is_request() => self.answer_due + self.actor.limits.stream_timeout,
             _ => self.deadline(),
         }
+    }
+
+    /// Whether the invocation first waits for a processor. Nobody repeats a schedule, and a callee on this host runs in its caller's turn.
+    fn needs_processor(&self) -> bool {
+        let has_own_task = self.is_request() || matches!(self.caller, Some(Caller::Remote(_)));
+        has_own_task && self.is_awaited() && !self.span.is_probe()
+    }
+
+    /// Acquires a slot.
+    ///
+    /// # Errors
+    /// The reason why the call was shed.
+    pub async fn admit(&self) -> Result<Permit, ShedReason> {
+        let (target, is_root) = (self.target(), self.hops == 0);
+        let admission = &target.actor.admission;
+        if !admission.has_processor() && self.needs_processor() {
+            Box::pin(admission.wait_for_processor(target.wait_max(is_root, self.answer_due))).await?;
+        }
+        target.admit(is_root, self.answer_due).await
     }
 
     /// Notes that the invocation handles an HTTP request.
@@ -174,13 +197,19 @@ impl Invocation {
         self.may_stream.store(true, Ordering::Relaxed);
     }
 
+    /// Whether the invocation handles an HTTP request.
+    pub fn is_request(&self) -> bool {
+        self.may_stream.load(Ordering::Relaxed)
+    }
+
     /// Whether a client or an actor has yet to get its answer. Nobody waits for a job, a message or a schedule.
     pub(crate) fn is_awaited(&self) -> bool {
-        let has_sender = self.may_stream.load(Ordering::Relaxed) || self.caller.is_some();
+        let has_sender = self.is_request() || self.caller.is_some();
         has_sender
             && self.stream_end.get().is_none()
             && self.jobs.current().is_none()
             && !self.causes.is_unattended()
+            && !self.has_broken_upload()
     }
 
     /// Whether a server has failed if this invocation drops a request to it after it has `waited` in vain. That is so after the guest's
@@ -189,7 +218,7 @@ impl Invocation {
         /// A guest that drops a request sooner has not waited for its answer.
         const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-        if self.is_interrupted.load(Ordering::Relaxed) {
+        if self.is_interrupted.load(Ordering::Relaxed) || self.is_deserted() {
             self.is_awaited() && RequestResult::is_abandoned(waited)
         } else {
             waited >= TIMEOUT_MIN
@@ -306,11 +335,10 @@ impl Invocation {
     /// Starts this request in a shared instance that is already running `others` requests. From now on, the instance
     /// gets the processor time of all these requests together, and the log budget of one request.
     pub(crate) fn enter(&self, instance: &Arc<Self>, others: u32) {
-        let cpu = &self.instance.get_or_init(|| instance.clone()).cpu;
-        cpu.credit_ns.store(
-            nanos(cpu.used_at(Instant::now()) + cpu.budget * others),
-            Ordering::Relaxed,
-        );
+        self.instance
+            .get_or_init(|| instance.clone())
+            .cpu
+            .share_with(others);
         instance.log_bytes.store(0, Ordering::Relaxed);
         instance.log_was_truncated.store(false, Ordering::Relaxed);
     }
@@ -414,6 +442,7 @@ impl Invocation {
             instance: OnceLock::new(),
             awaited: OnceLock::new(),
             start_up: StartUp::default(),
+            client: Client::default(),
             after_response: AfterResponse::default(),
             new_calls: NewCalls::default(),
             expired: AtomicBool::new(false),
@@ -438,12 +467,29 @@ impl Invocation {
     /// request succeeds in spite of the failure, so the rollout would otherwise promote a broken callee.
     pub(crate) fn count_for_rollout(&self, callee: &str) {
         if callee.starts_with(self.actor.name.app_prefix())
+            && !self.is_deserted()
             && let Some(split) = self.state.split(&self.actor.name)
         {
             split
                 .stats
                 .begin(self.target().app_revision == split.revision)
                 .end(true);
+        }
+    }
+
+    /// Counts a failure for the route of a client's request, which the listener has counted by its good status.
+    pub(crate) fn count_failure_for_route(&self) {
+        let Some(own) = self.activity.manifest_route() else {
+            return;
+        };
+        let leads_here = |target| self.state.info(target).name == self.actor.name;
+        let mut routes = self.state.routes.all();
+        if let Some(route) =
+            routes.find(|route| route.path == *own.path && route.target.is_some_and(leads_here))
+        {
+            self.actor
+                .metrics
+                .count_failed_response([route.host.as_deref().unwrap_or_default(), &route.path]);
         }
     }
 
@@ -488,6 +534,10 @@ impl Invocation {
     /// Excess lines are counted and dropped. A warning replaces the first line over the budget, and one line per second
     /// over the rate. A line that the log filter discards costs nothing.
     pub fn log(&self, line: LogLine<'_>) {
+        if line.level == tracing::Level::ERROR {
+            self.causes.note_logged_error();
+        }
+
         let is_shown = logs::shows_guest_level(line.level) || verbosity::logs(&self.actor.caller, line.level);
         if !is_shown && !self.actor.is_replayed {
             return self.actor.metrics.log_lines(1, false);
@@ -532,186 +582,6 @@ const LOG_LINE_OVERHEAD: u64 = 32;
 /// The size of the fields that the host adds to a line (time, actor, IDs), which count against the actor's rate.
 /// Otherwise a flood of empty lines would produce nine times as much output as the rate allows.
 const LOG_LINE_FIELDS: u64 = 272;
-
-thread_local! {
-    /// Set when the guest that this thread is polling yields because it has computed for a long time.
-    pub static COMPUTED_LONG: Cell<bool> = const { Cell::new(false) };
-    /// When this thread last read its processor time, and the result, in nanoseconds.
-    static LAST_CPU_READING: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
-}
-
-/// The action that a guest must take at an epoch tick.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CpuCheck {
-    /// Continue, because the guest has not been computing for a whole tick yet.
-    Go,
-    /// Yield the thread to others, then continue.
-    Yield,
-    /// Stop: its processor time is used up.
-    Stop,
-}
-
-/// Processor time of one invocation: the time spent in polls of its future, minus the time in which their thread waited
-/// for a processor.
-///
-/// Read and written on the thread that polls; the atomics only make it shareable.
-pub struct CpuAccount {
-    budget: Duration,
-    /// The processor time that a shared instance may use in addition to the budget.
-    credit_ns: AtomicU64,
-    used_ns: AtomicU64,
-    poll_started_ns: AtomicU64,
-    /// The time of this poll's last tick, and the thread's processor time at that tick.
-    ticked_ns: AtomicU64,
-    ticked_cpu_ns: AtomicU64,
-    /// The time during polls in which the thread was waiting for a processor, as measured at ticks and after long polls.
-    waited_ns: AtomicU64,
-    exhausted: AtomicBool,
-    /// The time that had been used when the running poll began.
-    used_before_poll_ns: AtomicU64,
-    had_long_poll: AtomicBool,
-    /// Measures the writes to a large initial memory, during the polls that this account measures.
-    pub(crate) writes: OnceLock<Box<parking_lot::Mutex<WriteMeter>>>,
-}
-
-impl CpuAccount {
-    fn new(budget: Duration) -> Self {
-        Self {
-            budget,
-            credit_ns: AtomicU64::new(0),
-            used_ns: AtomicU64::new(0),
-            poll_started_ns: AtomicU64::new(NOT_POLLED),
-            ticked_ns: AtomicU64::new(NOT_TICKED),
-            ticked_cpu_ns: AtomicU64::new(0),
-            waited_ns: AtomicU64::new(0),
-            exhausted: AtomicBool::new(false),
-            used_before_poll_ns: AtomicU64::new(0),
-            had_long_poll: AtomicBool::new(false),
-            writes: OnceLock::new(),
-        }
-    }
-
-    /// Time used until `now`, including a running poll.
-    pub fn used_at(&self, now: Instant) -> Duration {
-        let running = match self.poll_started_ns.load(Ordering::Relaxed) {
-            NOT_POLLED => 0,
-            started => since_start_ns(now).saturating_sub(started),
-        };
-        let polled = self.used_ns.load(Ordering::Relaxed).saturating_add(running);
-        Duration::from_nanos(polled.saturating_sub(self.waited_ns.load(Ordering::Relaxed)))
-    }
-
-    /// Whether the running poll began before `time`.
-    pub(crate) fn runs_since(&self, time: Instant) -> bool {
-        self.poll_started_ns.load(Ordering::Relaxed) <= since_start_ns(time)
-    }
-
-    /// Whether the guest has computed for longer than a tick without a pause. Many short polls do not count.
-    pub fn had_long_poll(&self) -> bool {
-        self.had_long_poll.load(Ordering::Relaxed)
-    }
-
-    /// Whether the budget ran out.
-    pub(crate) fn is_exhausted(&self) -> bool {
-        self.exhausted.load(Ordering::Relaxed)
-    }
-
-    /// Checks the account during a poll. Called at each epoch tick.
-    pub fn check(&self) -> CpuCheck {
-        let now = Instant::now();
-        let compared = self.note_wait(since_start_ns(now));
-        let used = self.used_at(now);
-        if used > self.budget + Duration::from_nanos(self.credit_ns.load(Ordering::Relaxed)) {
-            self.exhausted.store(true, Ordering::Relaxed);
-            CpuCheck::Stop
-        } else if !compared || used < EPOCH_TICK {
-            CpuCheck::Go
-        } else {
-            self.had_long_poll.store(true, Ordering::Relaxed);
-            COMPUTED_LONG.set(true);
-            CpuCheck::Yield
-        }
-    }
-
-    /// Records how long the thread has waited for a processor since the previous tick. Returns `false` at the first
-    /// tick of a poll, because the wait is then only estimated.
-    fn note_wait(&self, now: u64) -> bool {
-        let cpu = u64::try_from(weft_os::clock::thread_cpu_time().as_nanos()).unwrap_or_default();
-        let then = self.ticked_ns.swap(now, Ordering::Relaxed);
-        let cpu_then = self.ticked_cpu_ns.swap(cpu, Ordering::Relaxed);
-        let (read_at, cpu_read) = LAST_CPU_READING.replace((now, cpu));
-        if then == NOT_TICKED {
-            // Reading the clock at each poll would be too slow. The poll has used at most what its thread has used since an
-            // earlier reading, and a thread that is often preempted takes readings often.
-            let started = self.poll_started_ns.load(Ordering::Relaxed);
-            if read_at <= started {
-                let waited = now
-                    .saturating_sub(started)
-                    .saturating_sub(cpu.saturating_sub(cpu_read));
-                self.waited_ns.fetch_add(waited, Ordering::Relaxed);
-            }
-            return false;
-        }
-        let waited = now
-            .saturating_sub(then)
-            .saturating_sub(cpu.saturating_sub(cpu_then));
-        self.waited_ns.fetch_add(waited, Ordering::Relaxed);
-        true
-    }
-
-    /// Adds time that was measured by another account.
-    pub(crate) fn add(&self, time: Duration) {
-        self.used_ns.fetch_add(nanos(time), Ordering::Relaxed);
-    }
-
-    /// Starts to charge this account.
-    pub(crate) fn start_poll(&self) {
-        keep_ticking();
-        self.poll_started_ns.store(now_ns(), Ordering::Relaxed);
-        self.ticked_ns.store(NOT_TICKED, Ordering::Relaxed);
-        if let Some(writes) = self.writes.get() {
-            writes.lock().resume();
-        }
-    }
-
-    /// Stops charging this account.
-    pub(crate) fn end_poll(&self) {
-        if let Some(writes) = self.writes.get() {
-            writes.lock().pause();
-        }
-
-        let now = now_ns();
-        let elapsed = now.saturating_sub(self.poll_started_ns.load(Ordering::Relaxed));
-        if elapsed > nanos(2 * EPOCH_TICK) {
-            self.note_wait(now);
-        }
-        self.poll_started_ns.store(NOT_POLLED, Ordering::Relaxed);
-        let polled = self.used_ns.fetch_add(elapsed, Ordering::Relaxed) + elapsed;
-        let used = polled.saturating_sub(self.waited_ns.load(Ordering::Relaxed));
-        if used
-            .saturating_sub(self.used_before_poll_ns.load(Ordering::Relaxed))
-            .min(elapsed)
-            > nanos(EPOCH_TICK)
-        {
-            self.had_long_poll.store(true, Ordering::Relaxed);
-        }
-        self.used_before_poll_ns.store(used, Ordering::Relaxed);
-    }
-}
-
-/// No poll is running.
-const NOT_POLLED: u64 = u64::MAX;
-/// No epoch tick has occurred during this poll.
-const NOT_TICKED: u64 = u64::MAX;
-
-fn now_ns() -> u64 {
-    since_start_ns(Instant::now())
-}
-
-fn since_start_ns(now: Instant) -> u64 {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    u64::try_from(now.saturating_duration_since(*START).as_nanos()).unwrap_or(u64::MAX)
-}
 
 /// A future that charges its polls to an invocation's processor-time account, and runs them in the invocation's span.
 pub struct Metered<F> {
@@ -773,75 +643,5 @@ impl<F: Future> Future for Metered<F> {
         nested.poll(&call.new_calls, *has_ended, cx);
         call.cpu.end_poll();
         polled
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn many_short_polls_do_not_count_as_a_long_one() {
-        let had_long_poll = |polls: u32| {
-            let account = CpuAccount::new(Duration::from_secs(60));
-            for _ in 0..polls {
-                account.start_poll();
-                let until = weft_os::clock::thread_cpu_time() + 2 * EPOCH_TICK / polls;
-                while weft_os::clock::thread_cpu_time() < until {}
-                account.end_poll();
-            }
-            account.had_long_poll()
-        };
-        assert!(had_long_poll(1));
-        // A short poll can look long if its thread is preempted.
-        assert!((0..200).any(|_| !had_long_poll(20)));
-    }
-
-    #[test]
-    fn cpu_time_of_a_guest_excludes_waiting_for_a_processor() {
-        let account = CpuAccount::new(Duration::from_millis(50));
-        account.start_poll();
-        COMPUTED_LONG.set(false);
-        assert_eq!(account.check(), CpuCheck::Go);
-        for _ in 0..3 {
-            std::thread::sleep(Duration::from_millis(60));
-            assert_ne!(account.check(), CpuCheck::Stop);
-        }
-        loop {
-            let begin = Instant::now();
-            while begin.elapsed() < 2 * EPOCH_TICK {
-                std::hint::spin_loop();
-            }
-            if account.check() == CpuCheck::Stop {
-                break;
-            }
-        }
-        assert!(COMPUTED_LONG.get());
-    }
-
-    #[test]
-    fn short_polls_that_are_preempted_do_not_use_up_the_budget() {
-        let account = CpuAccount::new(Duration::from_millis(100));
-        for round in 0..10 {
-            account.start_poll();
-            std::thread::sleep(Duration::from_millis(40));
-            if round % 2 == 1 {
-                assert_ne!(account.check(), CpuCheck::Stop);
-            }
-            account.end_poll();
-        }
-    }
-
-    #[test]
-    fn cpu_limit_is_enforced_within_a_single_poll() {
-        let account = CpuAccount::new(Duration::from_millis(5));
-        account.start_poll();
-        assert_eq!(account.check(), CpuCheck::Go);
-        while account.check() != CpuCheck::Stop {
-            std::hint::spin_loop();
-        }
-        account.end_poll();
-        assert!(account.is_exhausted());
-        assert!(account.used_at(Instant::now()) >= Duration::from_millis(5));
     }
 }

@@ -114,41 +114,76 @@ impl Record {
         result
     }
 
-    /// Decides what the caller experienced. If the answer reports a failure, the span becomes an error.
-    fn judge(&self, outcome: Outcome, uncaught: Option<&String>) -> CallResult {
-        let broken_body = self.call.causes.broken_body();
-        match (outcome, self.answer) {
-            (Outcome::Overloaded, _) => return CallResult::Shed,
-            _ if outcome.is_failure() => return CallResult::Failed,
-            _ if self.call.jobs.has_failed() => {
-                self.call.span.set_failed();
-                return CallResult::Failed;
-            }
-            (_, Answer::Other) if uncaught.is_none() && broken_body.is_none() => return CallResult::Ok,
-            _ => {}
+    /// Whether the answer reports a failure. `hidden` is a failure that its status does not show.
+    fn has_failed(&self, outcome: Outcome, hidden: Option<&String>) -> bool {
+        let causes = &self.call.causes;
+        let by_answer = match self.answer {
+            Answer::Other => false,
+            Answer::Rejection => causes.is_unattended(),
+            Answer::Error => causes.is_unattended() || causes.dependency().is_some(),
+            Answer::Failure => true,
+        };
+        by_answer
+            || hidden.is_some()
+            || outcome.is_failure()
+            || self.call.jobs.has_failed()
+            || causes.broken_body().is_some()
+    }
+
+    /// Returns the verdict for metrics, problems, rollouts and recordings, and the outcome that fits it.
+    fn judge(&self, mut outcome: Outcome, hidden: Option<&String>) -> (RequestResult, Outcome) {
+        let call = &self.call;
+        if outcome.is_failure() && call.is_stream_stopped() {
+            outcome = Outcome::Cancelled;
         }
 
+        let has_failed = self.has_failed(outcome, hidden);
+        match call.unanswered_wait(outcome, has_failed) {
+            Some(waited) if call.span.abandon_after(waited) => (RequestResult::Failed, outcome),
+            Some(_) if outcome.is_failure() => (RequestResult::Unanswered, Outcome::Cancelled),
+            Some(_) => (RequestResult::Unanswered, outcome),
+            None if has_failed => {
+                if !outcome.is_failure() {
+                    self.report_failed_answer(hidden);
+                }
+                (RequestResult::Failed, outcome)
+            }
+            None if self.answer == Answer::Rejection => (RequestResult::Rejected, outcome),
+            None => (RequestResult::Good, outcome),
+        }
+    }
+
+    /// Makes the span an error, and tells those who cannot see the failure in the answer.
+    fn report_failed_answer(&self, hidden: Option<&String>) {
         let call = &self.call;
-        let cause = uncaught.cloned().or_else(|| call.causes.dependency());
-        if cause.is_none() && self.answer == Answer::Error && !call.causes.is_unattended() {
-            return CallResult::Ok;
+        call.span.set_failed();
+        if call.jobs.has_failed() {
+            return;
         }
 
         // The listener counts the broken responses of its clients for a rollout, because they may come from other hosts.
+        let broken_body = call.causes.broken_body();
         let is_counted_by_listener = broken_body.is_some() && call.caller.is_none();
-        let is_unseen = (uncaught.is_some() || broken_body.is_some()) && self.answer != Answer::Failure;
-        if is_unseen && !is_counted_by_listener && !call.span.is_probe() {
-            call.count_exception_for_rollout(self.answer == Answer::Error);
+        let is_unseen = (hidden.is_some() || broken_body.is_some()) && !self.is_failure_shown();
+        if is_unseen && !call.span.is_probe() {
+            call.count_failure_for_route();
+            if !is_counted_by_listener {
+                call.count_exception_for_rollout(self.answer == Answer::Error);
+            }
         }
 
+        let cause = hidden.cloned().or_else(|| call.causes.dependency());
         if let Some(cause) = cause.or_else(|| call.causes.logged_exception()).or(broken_body) {
             call.span.set_cause(&cause);
         }
-        call.span.set_failed();
-        if self.answer != Answer::Other {
+        if self.is_failure_shown() || self.answer == Answer::Error {
             call.causes.set_reports_failure();
         }
-        CallResult::Failed
+    }
+
+    /// Whether the sender takes the answer for a failure.
+    fn is_failure_shown(&self) -> bool {
+        self.answer == Answer::Failure || self.answer == Answer::Rejection && self.call.causes.is_unattended()
     }
 
     fn write(&mut self, outcome: Outcome) {
@@ -161,24 +196,18 @@ impl Record {
             call.note_interrupted_work();
         }
 
-        let uncaught = call.causes.uncaught();
-        let is_rejection = self.answer == Answer::Rejection;
-        if is_rejection {
-            self.answer = if call.causes.is_unattended() {
-                Answer::Failure
-            } else {
-                Answer::Other
-            };
-        }
-
-        let of_answer = self.judge(outcome, uncaught.as_ref());
-        let is_abandoned = outcome == Outcome::Cancelled && call.is_awaited() && call.span.abandon(now);
-        let result = if is_abandoned {
-            CallResult::Failed
-        } else {
-            of_answer
+        let is_good_response = call.is_request() && self.answer == Answer::Other;
+        let hidden = call
+            .causes
+            .uncaught()
+            .or_else(|| call.causes.failure_within_response().filter(|_| is_good_response));
+        let (verdict, outcome) = self.judge(outcome, hidden.as_ref());
+        let result = match verdict {
+            RequestResult::Failed if outcome == Outcome::Overloaded => CallResult::Shed,
+            RequestResult::Failed => CallResult::Failed,
+            _ => CallResult::Ok,
         };
-        if !call.span.is_probe() {
+        if !call.span.is_probe() && verdict != RequestResult::Unanswered {
             call.actor.metrics.count_result(result);
         }
 
@@ -188,18 +217,14 @@ impl Record {
         self.describe_span(queue);
 
         if let Some(capture) = &self.capture {
-            capture.end(outcome, of_answer, total.duration);
+            capture.end(outcome, result, total.duration);
         }
-        self.end_tape(outcome, of_answer, uncaught, total.duration);
+        self.end_tape(outcome, result, hidden, total.duration);
 
         self.call.end_open_guest_spans(now);
         self.call.end_activity(ActivityEnding {
             at: now,
-            result: match result {
-                CallResult::Ok if is_rejection => RequestResult::Rejected,
-                CallResult::Ok => RequestResult::Good,
-                CallResult::Failed | CallResult::Shed => RequestResult::Failed,
-            },
+            result: verdict,
             total,
             queue,
         });
@@ -234,24 +259,16 @@ impl Record {
     }
 
     /// Writes the invocation's ending to its tape, if it has a tape.
-    fn end_tape(
-        &mut self,
-        outcome: Outcome,
-        of_answer: CallResult,
-        uncaught: Option<String>,
-        duration: Duration,
-    ) {
+    fn end_tape(&mut self, outcome: Outcome, result: CallResult, hidden: Option<String>, duration: Duration) {
         let call = &self.call;
         let Some(tape) = &call.tape else { return };
 
         let job = call.jobs.current();
         let job_failure = job.as_ref().and_then(|_| call.jobs.failure());
         let returned_error = self.answer == Answer::Error;
-        let failed = outcome.is_failure()
-            || self.answer == Answer::Failure
-            || job_failure.is_some()
-            || uncaught.is_some();
-        let cause = self.detail.take().map(String::from).or(job_failure).or(uncaught);
+        let failed =
+            outcome.is_failure() || self.is_failure_shown() || job_failure.is_some() || hidden.is_some();
+        let cause = self.detail.take().map(String::from).or(job_failure).or(hidden);
 
         let ending = Ending {
             outcome: outcome.as_str().into(),
@@ -265,7 +282,11 @@ impl Record {
 
         // Nobody handles an error that a schedule's function returns.
         let is_unhandled = returned_error && call.caller.is_none();
-        tape.end(ending, of_answer == CallResult::Failed || is_unhandled);
+        // A request that was cancelled cannot be replayed to its end.
+        tape.end(
+            ending,
+            result == CallResult::Failed && outcome != Outcome::Cancelled || is_unhandled,
+        );
     }
 }
 

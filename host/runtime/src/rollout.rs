@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use sha2::{Digest as _, Sha256};
 use weft_compose::ActorName;
 use weft_compose::rollout::{Affinity, Counts, Percent};
+use weft_observability::metrics::{NO_STATUS, RequestResult, Upload};
 
 use crate::callee::{ActorIndex, Callee};
 use crate::routes::Routes;
@@ -124,6 +125,7 @@ impl CanaryStats {
             slow_after: self.slow_after,
             started: Instant::now(),
             failed: None,
+            upload: None,
         }
     }
 
@@ -155,11 +157,13 @@ pub(crate) struct CanaryCall<'a> {
     slow_after: Option<Duration>,
     started: Instant,
     failed: Option<bool>,
+    pub(crate) upload: Option<Arc<Upload>>,
 }
 
 impl CanaryCall<'_> {
     /// Ends the call without counting it, however long it has taken.
-    pub(crate) fn discard(self) {
+    pub(crate) fn discard(mut self) {
+        self.upload = None;
         self.counters.running.fetch_sub(1, Relaxed);
         std::mem::forget(self);
     }
@@ -173,14 +177,15 @@ impl CanaryCall<'_> {
 impl Drop for CanaryCall<'_> {
     fn drop(&mut self) {
         let stats = self.counters;
-        let failed =
-            self.failed.or(
-                weft_observability::metrics::RequestResult::is_abandoned(self.started.elapsed())
-                    .then_some(true),
-            );
+        let (_, waited) = Upload::excuse(self.upload.as_deref(), NO_STATUS, self.started.elapsed());
+        let failed = self
+            .failed
+            .or(RequestResult::is_abandoned(waited).then_some(true));
+
+        let sending = self.upload.as_ref().map_or_default(|upload| upload.lasted());
         let is_slow = self
             .slow_after
-            .is_some_and(|bound| self.started.elapsed() > bound);
+            .is_some_and(|bound| self.started.elapsed() > bound + sending);
         stats
             .calls
             .fetch_add(u64::from(is_slow || failed.is_some()), Relaxed);

@@ -26,7 +26,6 @@ use crate::artifact::Components;
 use crate::artifact::files::Files;
 use crate::artifact::lazy::LazyComponent;
 use crate::artifact::started::{NoImage, Recipe, Starter};
-use crate::clock::MonotonicClock;
 use crate::error::ErrorKind;
 use crate::instance::LiveInstance;
 use crate::instance::idle::ReusableSlots;
@@ -34,10 +33,11 @@ use crate::invocation::start_up::{ForImage, WriteAtStartUp};
 use crate::invocation::{Invocation, Metered};
 use crate::link::{LINK_KEYS, LinkTable};
 use crate::record::classify;
-use crate::redaction::Redaction;
 use crate::routes::Routes;
 use crate::snapshot::{ActorState, Snapshot};
 use crate::store::HANDLES_MAX;
+use weft_engine::clock::MonotonicClock;
+use weft_secrets::Redaction;
 
 /// A start-up that takes longer is probably in an endless loop.
 const TIME_MAX: Duration = Duration::from_secs(60);

@@ -17,6 +17,7 @@ use wasmtime_wasi::{WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 use wasmtime_wasi_tls::{WasiTlsCtx, WasiTlsCtxView, WasiTlsView};
 use weft_compose::Limits;
+use weft_engine::cpu::CpuCheck;
 use weft_engine::engine::{CORE_INSTANCES_PER_SLOT, TABLE_ELEMENTS_MAX};
 use weft_engine::memory::guests::Share;
 use weft_engine::profiler;
@@ -31,7 +32,7 @@ use crate::bindings::lattice::CallTarget;
 use crate::bindings::otel::Exported;
 use crate::bindings::request_parts::head_len;
 use crate::bindings::stdio::Stdio;
-use crate::invocation::{CpuCheck, Invocation};
+use crate::invocation::Invocation;
 
 /// The host memory that the arguments of one host call may use: half of the guest's memory limit, clamped to this
 /// range. A key-value value can be 8 MiB and a batch 16 MiB. A byte list that is passed to another actor by reflection

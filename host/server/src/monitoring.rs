@@ -427,6 +427,7 @@ impl Monitoring {
                 .map(|user| user.key),
             scheduled_runs: self.deployer.invoker.schedules.running(),
             running_jobs: Some(self.deployer.invoker.state.load().actors_with_running_jobs()),
+            streams: weft_ingress::transfers::running(),
             usable_queues: Some(usable_queues(&self.deployer.invoker.state.load())),
             export_errors: self.exports.errors(),
             reached_connection_limit: self.status.ingress.reached_limit(),

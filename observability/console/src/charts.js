@@ -64,18 +64,19 @@ export function requestCharts(history, events) {
   if (!shown.some(({ requests }) => requests)) return undefined;
 
   const base = { times: shown.map(({ end }) => end), events };
-  const rateOf = (/** @type {"good" | "rejected" | "failed"} */ result) =>
+  const rateOf = (/** @type {"good" | "rejected" | "failed" | "unanswered"} */ result) =>
     perSecond(shown, ({ requests }) => requests?.[result]);
   const shares = shown.map(({ requests }) => {
-    const all = requests ? requests.good + requests.rejected + requests.failed : 0;
+    const all = requests ? requests.good + requests.rejected + requests.failed + (requests.unanswered ?? 0) : 0;
     return requests && all ? goodPercent(requests.good, all) : null;
   });
-  const { good = 0, rejected = 0, failed = 0 } = shown.findLast(({ requests }) => requests)?.requests ?? {};
-  const tone = successTone(good, failed, good + rejected + failed);
+  const { good = 0, rejected = 0, failed = 0, unanswered = 0 } = shown.findLast(({ requests }) => requests)?.requests ?? {};
+  const tone = successTone(good, failed, good + rejected + failed + unanswered);
   const results = [
     { label: "good", tone: "good", values: rateOf("good") },
     warning("rejected", "amber", rateOf("rejected")),
     warning("failed", "bad", rateOf("failed")),
+    warning("client left", "accent", rateOf("unanswered")),
   ];
 
   return html`<div class="grid">

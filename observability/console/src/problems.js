@@ -135,7 +135,7 @@ function exampleOf({ kind, object, app, affects = [], hosts = [], reason }) {
 /** The filter for the log lines about a problem. @param {Problem} problem @returns {Query} */
 function logsOf({ kind, object, app, affects = [], hosts = [] }) {
   if (kind === "server" || kind === "slow-server") return { actor: affects[0] };
-  if (["release", "saturated", "failing", "route", "rejected", "messages", "far"].includes(kind))
+  if (["release", "saturated", "failing", "route", "unanswered", "rejected", "messages", "far"].includes(kind))
     return { actor: object };
   if (kind === "telemetry") return { q: "failed to export" };
   if (app) return { q: short(app) };

@@ -56,7 +56,7 @@ pub struct ActorMetrics {
     finished: [Counter; Outcome::ALL.len()],
     results: [Counter; CallResult::ALL.len()],
     /// HTTP requests that succeeded, and those that failed.
-    requests: [Counter; 2],
+    requests: [Counter; 3],
     /// The requests that were rejected, which count as successful in `requests`.
     client_errors: Counter,
     last_error: LastError,
@@ -218,7 +218,12 @@ impl ActorMetrics {
     /// Like [`Self::record_http`], for a request that has matched the route with this host name and path.
     pub fn record_route(&self, route: [&str; 2], request: HttpRequest, status: u16, duration: Timing) {
         let result = RequestResult::of(status, duration.duration);
-        self.requests[usize::from(result == RequestResult::Failed)].add(1);
+        let outcome = match result {
+            RequestResult::Good | RequestResult::Rejected => 0,
+            RequestResult::Failed => 1,
+            RequestResult::Unanswered => 2,
+        };
+        self.requests[outcome].add(1);
         if result == RequestResult::Rejected {
             self.client_errors.add(1);
         }
@@ -240,6 +245,14 @@ impl ActorMetrics {
             Some(series) => series.record_time(duration),
             None => self.record_http(request, status, duration),
         }
+    }
+
+    /// Counts an error of the route with this host name and path, for a response that was recorded with a good status.
+    pub fn count_failed_response(&self, route: [&str; 2]) {
+        self.measures()
+            .routes
+            .of(route, self.names())
+            .count_failed_answer();
     }
 
     /// Records how long this actor waited for `callee`.

@@ -58,8 +58,8 @@ catalog! {
             [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_ROUTE],
             "Requests that an endpoint has answered with a 4xx status. `weft.http.endpoint.duration` counts them as `ok`.";
         HTTP_RESULTS: Counter, count("{request}"), "weft.http.results", [WEFT_ACTOR, WEFT_OUTCOME],
-            "Requests for the routes of an actor: `failed` for a status of 500 or higher and for a client that has left after 5 s, and otherwise `ok`. Both \
-             series exist as soon as the actor is deployed.";
+            "Requests for the routes of an actor: `failed` for a status of 500 or higher and for a client that has left after 5 s, \
+             `unanswered` for a client that has left sooner or has broken its body off, and otherwise `ok`. These series exist as soon as the actor is deployed.";
         HTTP_CLIENT_ERRORS: Counter, count("{request}"), "weft.http.client_errors", [WEFT_ACTOR],
             "Requests for the routes of an actor that were rejected with a 4xx status, by the actor or by its route. \
              `weft.http.results` counts them as `ok`. The series exists as soon as the actor has been called.";

@@ -24,6 +24,8 @@ pub struct Latency {
     /// Requests in `ok` that were rejected, and those of them that a rate limit has rejected.
     pub(super) rejected: Counter,
     pub(super) limited: Counter,
+    /// Requests in `ok` whose sender has left early.
+    unanswered: Counter,
     last_error: LastError,
 }
 
@@ -52,6 +54,7 @@ impl Default for Latency {
             failed_answers: Counter::default(),
             rejected: Counter::default(),
             limited: Counter::default(),
+            unanswered: Counter::default(),
             last_error: LastError::default(),
         }
     }
@@ -69,8 +72,10 @@ impl Latency {
 
     pub(super) fn record_request(&self, result: RequestResult, timing: Timing) {
         self.record(result == RequestResult::Failed, timing);
-        if result == RequestResult::Rejected {
-            self.rejected.add(1);
+        match result {
+            RequestResult::Rejected => self.rejected.add(1),
+            RequestResult::Unanswered => self.unanswered.add(1),
+            RequestResult::Good | RequestResult::Failed => {}
         }
     }
 
@@ -99,6 +104,7 @@ impl Latency {
             errors: failed.count() + self.failed_answers.value(),
             rejected: self.rejected.value(),
             limited: self.limited.value(),
+            unanswered: self.unanswered.value(),
             nanos: ok.sum.saturating_add(failed.sum),
             ..Counts::default()
         };

@@ -90,6 +90,8 @@ pub enum RequestResult {
     /// The response has a 4xx status.
     Rejected,
     Failed,
+    /// Its sender has left early, or has broken its body off. That is neither good nor a failure of the actor.
+    Unanswered,
 }
 
 impl RequestResult {
@@ -100,6 +102,7 @@ impl RequestResult {
     pub fn of(status: u16, waited: Duration) -> Self {
         match status {
             NO_STATUS if waited > Self::ABANDONED_AFTER => Self::Failed,
+            NO_STATUS => Self::Unanswered,
             500.. => Self::Failed,
             400.. => Self::Rejected,
             _ => Self::Good,

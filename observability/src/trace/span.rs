@@ -241,7 +241,11 @@ impl Span {
     /// Notes that nobody waits for its answer any more. Returns whether the wait was so long that this is a failure.
     #[cold]
     pub fn abandon(&self, now: Instant) -> bool {
-        let waited = now.saturating_duration_since(self.start);
+        self.abandon_after(now.saturating_duration_since(self.start))
+    }
+
+    /// Like [`Self::abandon`], for a caller that has `waited` for only a part of the span.
+    pub fn abandon_after(&self, waited: std::time::Duration) -> bool {
         let has_failed = RequestResult::is_abandoned(waited);
         if has_failed {
             self.set_failed();

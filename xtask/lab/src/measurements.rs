@@ -21,6 +21,7 @@ mod interpreters;
 mod jobs;
 mod lattice;
 mod mysql;
+mod overload;
 mod peers;
 mod placement;
 mod probe;
@@ -128,6 +129,8 @@ enum Part {
     Thousand,
     /// An actor's latency while another actor attacks the host
     Hostile,
+    /// The requests that an actor which computes serves in time, at three times its capacity
+    Overload,
     /// An actor's latency while 200 components are compiled
     Compile,
     /// Calls, requests and bodies that go to another host, and calls between two Node.js services
@@ -291,6 +294,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Density => density::measure(&subjects, &mut rows),
             Part::Thousand => density::thousand::measure(project, &subjects, &mut rows),
             Part::Hostile => hostile::measure(&subjects, &mut rows),
+            Part::Overload => overload::measure(&subjects, &mut rows),
             Part::Compile => compile::measure(&subjects, &mut rows),
             Part::Lattice => lattice::measure(project, &subjects, &mut rows),
             Part::Commits => commits::measure(&subjects, &mut rows),
@@ -345,6 +349,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         "hello",
         "hello-async",
         "hostile",
+        "scripted",
         "reply",
         "bench",
         "bench-objects",

@@ -126,9 +126,9 @@ fn statuses() -> Vec<Panel> {
     ]
 }
 
-/// The shares of users' requests that have failed, and that were rejected. Their series exist before the first such request, so a
-/// rate misses none.
-fn shares_of_requests() -> (String, String) {
+/// The shares of users' requests that have failed, that were rejected, and that stayed unanswered. Their series exist before the first
+/// such request, so a rate misses none.
+fn shares_of_requests() -> (String, String, String) {
     let or_zero = |series: &str| format!("({} or vector(0))", rate("", series));
     // These requests belong to no app, so the filter admits them only while all apps are selected.
     let unrouted = or_zero(r#"weft_http_requests_rejected_total{APP_HERE, weft_reason="no-route"}"#);
@@ -138,15 +138,17 @@ fn shares_of_requests() -> (String, String) {
     );
 
     let failed = or_zero(r#"weft_http_results_total{ACTORS, weft_outcome="failed"}"#);
+    let unanswered = or_zero(r#"weft_http_results_total{ACTORS, weft_outcome="unanswered"}"#);
     let rejected = or_zero("weft_http_client_errors_total{ACTORS}");
     (
         format!("{failed} / {all}"),
         format!("({rejected} + {unrouted}) / {all}"),
+        format!("{unanswered} / {all}"),
     )
 }
 
 fn lattice() -> Vec<Vec<Panel>> {
-    let (share_failed, share_rejected) = shares_of_requests();
+    let (share_failed, share_rejected, share_unanswered) = shares_of_requests();
     let requests = "weft_http_route_duration_seconds_count{ACTORS}";
 
     vec![
@@ -176,8 +178,8 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "Requests good",
                 "percentunit",
                 PLAIN,
-                &format!("1 - {share_failed} - {share_rejected}"),
-                "If this falls, check whether requests fail or are rejected.",
+                &format!("1 - {share_failed} - {share_rejected} - {share_unanswered}"),
+                "If this falls, check whether requests fail or are rejected. Otherwise their clients leave early.",
             ),
             stat(
                 "Requests failed",

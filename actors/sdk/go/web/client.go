@@ -45,9 +45,9 @@ func (Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	if err := send(body, request.Body); err != nil {
 		return nil, err
 	}
-	pollable := future.Subscribe()
-	pollable.Block()
-	pollable.Drop()
+	if err := await(request.Context(), future.Subscribe()); err != nil {
+		return nil, err
+	}
 	answer := future.Get().Some().Ok()
 	if answer.IsErr() {
 		return nil, requestError(answer.Err())
@@ -118,6 +118,7 @@ func toResponse(incoming *types.IncomingResponse, request *http.Request) *http.R
 	status, header := int(incoming.Status()), toHeader(incoming.Headers())
 	body := newBodyReader(incoming.Consume().Ok())
 	body.deadline, _ = request.Context().Deadline()
+	body.ctx = request.Context()
 	return &http.Response{
 		Status:        strings.TrimSpace(fmt.Sprint(status, " ", http.StatusText(status))),
 		StatusCode:    status,

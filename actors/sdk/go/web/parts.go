@@ -59,6 +59,8 @@ type bodyReader struct {
 	buffered []byte
 	// deadline ends a body that keeps arriving slowly. The host ends a body that stalls.
 	deadline time.Time
+	// ctx is the context of an outgoing request.
+	ctx context.Context
 }
 
 func newBodyReader(body *types.IncomingBody) *bodyReader {
@@ -72,6 +74,11 @@ func (r *bodyReader) Read(to []byte) (int, error) {
 	for len(r.buffered) == 0 && len(to) > 0 {
 		if !r.deadline.IsZero() && time.Now().After(r.deadline) {
 			return 0, context.DeadlineExceeded
+		}
+		if r.ctx != nil && r.ctx.Done() != nil {
+			if err := await(r.ctx, r.stream.Subscribe()); err != nil {
+				return 0, err
+			}
 		}
 		piece := r.stream.BlockingRead(64 << 10)
 		if piece.IsErr() {

@@ -3,7 +3,6 @@
 package web
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -34,8 +33,8 @@ func Respond(requestHandle, responseHandle int32) {
 	if request, err := toRequest(incoming); err != nil {
 		http.Error(writer, "the path of the request is not valid", http.StatusBadRequest)
 	} else {
-		ctx, cancel := context.WithCancel(context.Background())
-		defer cancel()
+		ctx := beginContext()
+		defer ctx.end()
 		request.Body, writer.isHead = body, request.Method == http.MethodHead
 		writer.request = request.WithContext(ctx)
 		// A handler that panics has a route too.
@@ -132,6 +131,9 @@ func (w *responseWriter) FlushError() (err error) {
 		_, err = w.body.Write(w.buffered)
 	}
 	w.buffered = w.buffered[:0]
+	if err != nil {
+		current.check()
+	}
 	return err
 }
 

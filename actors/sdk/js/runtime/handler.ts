@@ -4,11 +4,12 @@ import { env } from "./environment.ts";
 import { hooks } from "./hooks.ts";
 import { reportRejections } from "./rejections.ts";
 import type { OutgoingBody } from "./wasi/bodies.ts";
+import { client, forgetClient, onDeparture } from "./wasi/client.ts";
 import { SHORT_TEXT_LEN_MAX, sendShortText } from "./wasi/common.ts";
 import { sendHead } from "./wasi/heads.ts";
 import { defer, finishWork, hasWork, reactions, requestTurn } from "./wasi/loop.ts";
 import { headOf, pack, setResult } from "./wasi/packed.ts";
-import { type Source, discard, encoded, lengthOf, writeAll } from "./web/body.ts";
+import { type Source, discard, encoded, isWhole, lengthOf, writeAll } from "./web/body.ts";
 import { Event, type EventTarget, dispatch, hasListeners } from "./web/events.ts";
 import { announcedLength, ownLength, toSend } from "./web/headers.ts";
 import { STATE } from "./web/idl.ts";
@@ -56,6 +57,11 @@ const hasStream = (response: Response): boolean =>
   !response[PLAIN] && response[STATE].content?.source instanceof ReadableStream;
 
 const failure = (): Response => new Response("Internal Server Error", { status: 500 });
+
+/** Reports an error, unless it only says that the client has left. */
+function report(error: unknown): void {
+  if (!client.hasLeft || Object(error).name !== "AbortError") hooks.report(error);
+}
 
 // The engine records the stack whenever a promise is created or resolved. The promise of the first request is therefore
 // created during the build, and it is resolved by a job without a stack.
@@ -115,7 +121,7 @@ export class Exchange {
     Promise.resolve(response).then(
       (value) =>
         value instanceof Response && hasStream(value) ? this.sendAtOnce(value) : defer(() => this.send(value)),
-      (error: unknown) => (hooks.report(error), defer(() => this.send(failure()))),
+      (error: unknown) => (report(error), defer(() => this.send(failure()))),
     );
   }
 
@@ -190,10 +196,21 @@ export class Exchange {
   }
 
   stream(source: Source, body: OutgoingBody): void {
+    const end = (): void => {
+      body.finish();
+      this.finishResponse();
+    };
     writeAll(source, body).then(
-      () => defer(() => (body.finish(), this.finishResponse())),
-      (error: unknown) => (hooks.report(error), defer(() => this.breakOff())),
+      () => defer(end),
+      (error: unknown) => {
+        if (client.hasLeft) return (body.abort(), defer(end));
+        hooks.report(error);
+        defer(() => this.breakOff());
+      },
     );
+
+    // The host reads a whole body even without a client.
+    if (!isWhole(source)) onDeparture(() => body.abort());
   }
 
   finishResponse(): void {
@@ -204,6 +221,7 @@ export class Exchange {
 
   /** Call it only in a task, when no promise job is pending. */
   finishOne(): void {
+    if (this.isSent && client.listeners.length + client.pollable > 0) forgetClient();
     if (--this.unfinished > 0) return;
     if (hooks.runningCalls) return this.waitUntil(hooks.runningCalls);
     hooks.sendStarted?.();
@@ -265,7 +283,7 @@ export function handle(at: number, len: number, request: number, outparam: numbe
     // The client has named a host that no URL can have.
     return Promise.resolve(sendHead(outparam, 400, []).finish());
   }
-  reactions.hasEnded = false;
+  reactions.hasEnded = client.hasLeft = false;
   reactions.toException = () => exchange.fail();
   reactions.toIdleness = () => exchange.giveUp();
   if (hooks.resume || hooks.checkVariables) startPrepared(exchange);

@@ -5,13 +5,15 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from ._loop import EarlierWork, finish_work, run
+from ._loop import EarlierWork, departure, finish_work, ready, run
 from ._server import Writer
 from ._wsgi import client_of, server_of
 from .http import Request
 
 Message = dict[str, Any]
 _VERSIONS = {"version": "3.0", "spec_version": "2.4"}
+# An app whose client has left its stream is cancelled after this time, so that `finally` runs before the host ends the invocation.
+_CANCEL_AFTER_S = 1
 
 
 def _has_lifespan(app: Any) -> bool:
@@ -47,27 +49,76 @@ async def _lifespan(app: Callable[..., Any], state: dict[str, Any]) -> AsyncIter
         task.cancel()
 
 
+class _Client:
+    """Watches for the departure of the client, from the first time that this matters."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        self._app = asyncio.current_task()
+        self._watch: asyncio.Task[None] | None = None
+        self._is_done = asyncio.Event()
+        self.has_left = False
+
+    async def _wait(self) -> None:
+        await ready(departure())
+        self.has_left = True
+        self._is_done.set()
+
+        if self._writer.is_open:
+            await asyncio.sleep(_CANCEL_AFTER_S)
+            if self._app:
+                self._app.cancel()
+
+    def watch(self) -> None:
+        if self._watch is None and not self._is_done.is_set():
+            self._watch = asyncio.create_task(self._wait())
+
+    def forget(self) -> None:
+        self._is_done.set()
+        if self._watch:
+            self._watch.cancel()
+
+    async def until_done(self) -> None:
+        """Returns when the response has ended or the client has left. Starlette's `is_disconnected` allows no wait at all."""
+        if not self._is_done.is_set():
+            with departure() as pollable:
+                self.has_left = pollable.ready()
+        if not self.has_left:
+            self.watch()
+            await self._is_done.wait()
+
+
 async def _exchange(app: Callable[..., Any], request: Request, writer: Writer, state: dict[str, Any]) -> None:
-    is_read, ended = False, asyncio.Event()
+    is_read = has_ended = False
+    client = _Client(writer)
 
     async def receive() -> Message:
         nonlocal is_read
         if is_read:
-            await ended.wait()
+            await client.until_done()
             return {"type": "http.disconnect"}
-        chunk = next(request.chunks, None)
+        try:
+            chunk = next(request.chunks, None)
+        except OSError:
+            is_read = client.has_left = True
+            client.forget()
+            return {"type": "http.disconnect"}
         is_read = chunk is None
         return {"type": "http.request", "body": chunk or b"", "more_body": not is_read}
 
     async def send(message: Message) -> None:
+        nonlocal has_ended
         if message["type"] == "http.response.start":
             headers = [(bytes(name).decode("latin-1"), bytes(value)) for name, value in message.get("headers", ())]
             writer.start(message["status"], headers)
-        elif message["type"] == "http.response.body" and not ended.is_set():
+        elif message["type"] == "http.response.body" and not has_ended:
             writer.write(message.get("body", b""))
-            if not message.get("more_body"):
+            has_ended = not message.get("more_body")
+            if has_ended:
                 writer.end()
-                ended.set()
+                client.forget()
+            else:
+                client.watch()
 
     prefix = next((value.decode("latin-1") for name, value in request.raw_headers if name == "x-forwarded-prefix"), "")
     scope = {
@@ -85,8 +136,15 @@ async def _exchange(app: Callable[..., Any], request: Request, writer: Writer, s
         "server": server_of(request),
         "state": dict(state),
     }
-    await app(scope, receive, send)
-    writer.end(is_complete=ended.is_set())
+    try:
+        await app(scope, receive, send)
+    except (Exception, asyncio.CancelledError):
+        # Frameworks turn a failed write into exceptions of their own.
+        if not (writer.has_failed or client.has_left and writer.has_started):
+            raise
+    finally:
+        client.forget()
+    writer.end(is_complete=has_ended)
 
 
 def adapter(app: Callable[..., Any]) -> Callable[[Request, Writer], None]:

@@ -20,6 +20,8 @@ _poll = module_of("imports", "wasi:io/poll@0.2.10")
 _AFTER_RESPONSE_S = 60
 # A call returns only after that wait, so a forgotten timeout must not delay it.
 _BEFORE_RETURN_S = 1
+# Weft fires a timer of this duration when the client leaves. On other hosts, it lasts 146 years.
+_UNTIL_DEPARTURE_NS = (1 << 62) + 1
 
 
 class _Selector:
@@ -103,6 +105,11 @@ async def ready(pollable: Any) -> None:
             await future
         finally:
             loop._selector.pollables.pop(future, None)
+
+
+def departure() -> Any:
+    """Returns a pollable that is ready once the client of the current request has left."""
+    return _clock.subscribe_duration(_UNTIL_DEPARTURE_NS)
 
 
 def _is_of_sleep(timer: Any) -> bool:

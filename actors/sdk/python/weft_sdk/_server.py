@@ -33,6 +33,7 @@ class Writer:
         self._body: Any = None
         self._stream: Any = None
         self.has_started = False
+        self.has_failed = False
 
     @property
     def is_open(self) -> bool:
@@ -76,7 +77,7 @@ class Writer:
                 write_all(self._stream, bytes(data))
             return
         except Err:
-            pass
+            self.has_failed = True
         raise BrokenPipeError("the client is gone, or the body is longer than its content-length")
 
     def end(self, is_complete: bool = True) -> None:
@@ -166,7 +167,7 @@ class Server:
             if not writer.has_started:
                 raise RuntimeError("the app returned without a response")
         except Exception as error:
-            is_client_gone = isinstance(error, BrokenPipeError) and writer.has_started
+            is_client_gone = writer.has_failed
             if not is_client_gone:
                 _report.uncaught(error)
             if not writer.has_started:

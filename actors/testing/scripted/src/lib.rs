@@ -7,13 +7,14 @@
 //! | `read[:BYTES]`, `drop` | reads the incoming body or a part of it; drops the incoming body |
 //! | `write:BYTES`, `echo` | writes the next bytes of the pattern; copies the incoming body |
 //! | `finish[:trailers]` | ends the outgoing body |
-//! | `sleep:MS`, `trap` | waits; traps |
+//! | `sleep:MS`, `compute:ROUNDS`, `trap` | waits; runs a loop; traps |
+//! | `stream:MS` | computes for that time before each byte that it writes, until a write fails |
 //! | `wait`, `report` | sends a GET to the URL in the parameter `observer`, and waits for its answer; a report carries what the actor saw |
 //! | `answer` | responds with what the actor saw |
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use wasip2::exports::http::incoming_handler::Guest;
 use wasip2::http::outgoing_handler;
@@ -99,6 +100,14 @@ impl Run {
                 let _ = OutgoingBody::finish(body, trailers.first().map(|_| fields(2, None)));
             }
             ["sleep", millis] => sleep(Duration::from_millis(number(millis))),
+            ["compute", rounds] => (0..number(rounds)).for_each(|round| _ = std::hint::black_box(round)),
+            ["stream", millis] => {
+                let (stream, _) = self.outgoing.as_ref().expect("a body is being written");
+                while stream.blocking_write_and_flush(b".").is_ok() {
+                    let began = Instant::now();
+                    while began.elapsed() < Duration::from_millis(number(millis)) {}
+                }
+            }
             ["wait"] => ask(observer, "wait", ""),
             ["report"] => ask(observer, "report", &self.seen),
             ["answer"] => respond(

@@ -43,6 +43,13 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
             .into_values()
             .map(of_limited),
     );
+
+    let is_left = |row: &StatsRow, _: &Stats| row.unanswered >= Some(LIMITED_MIN.max(row.calls / 2 + 1));
+    all.extend(
+        find(evidence, |stats| &stats.routes, is_left)
+            .into_values()
+            .map(of_unanswered),
+    );
     all
 }
 
@@ -246,6 +253,20 @@ fn of_limited(row: &StatsRow) -> LatticeProblem {
             row.calls
         ),
         ..LatticeProblem::in_app(ProblemKind::Rejected, "actor", &row.name)
+    }
+}
+
+fn of_unanswered(row: &StatsRow) -> LatticeProblem {
+    let route = row.target.as_deref().unwrap_or_default();
+
+    LatticeProblem {
+        title: format!("Most clients of {} leave without an answer", short(&row.name)),
+        reason: format!(
+            "the clients of {} of {} recent requests on the route `{route}` left within 5 s, or broke their upload off",
+            row.unanswered.unwrap_or_default(),
+            row.calls
+        ),
+        ..LatticeProblem::in_app(ProblemKind::Unanswered, "actor", &row.name)
     }
 }
 

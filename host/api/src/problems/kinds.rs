@@ -45,6 +45,8 @@ pub enum ProblemKind {
     Failing,
     /// A route answers with errors, although its actor does not fail.
     Route,
+    /// Most clients of a route leave before they have an answer.
+    Unanswered,
     /// A route rejects most requests, because of a rate limit or although they used to be good.
     Rejected,
     /// A rollout was rolled back. This kind and the later kinds do not necessarily affect any call.
@@ -169,6 +171,11 @@ impl ProblemKind {
             ),
             Self::Failing => kind(Critical, &["WeftActorFailing", "WeftRouteFailing"], IN_TRACES),
             Self::Route => kind(Critical, &["WeftRouteFailing"], IN_TRACES),
+            Self::Unanswered => kind(
+                Warning,
+                &[GENERAL_ALERT],
+                "look in `weft get traces` for what the slow requests wait for, and compare that with the timeout of the clients",
+            ),
             Self::Rejected => kind(
                 Warning,
                 &["WeftRouteRateLimited", "WeftRouteRejecting"],

@@ -27,6 +27,7 @@ fn good(row: &StatsRow) -> u64 {
     row.calls
         .saturating_sub(row.errors)
         .saturating_sub(row.rejected.unwrap_or_default())
+        .saturating_sub(row.unanswered.unwrap_or_default())
 }
 
 /// The number of `some` of the calls of `row` in each second.

@@ -13,7 +13,7 @@ use clap::{ArgMatches, FromArgMatches};
 use http::header::{AUTHORIZATION, CONTENT_RANGE, HeaderValue};
 use http::request::Builder;
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -32,6 +32,7 @@ use weft_engine::settings::artifact_len_max;
 use weft_folder::{admin_socket, socket_address};
 use weft_observability::trace::CommandSpan;
 
+use super::content::Content;
 use super::lattice::LatticeConnection;
 use super::lattice_args::LatticeArgs;
 use super::member;
@@ -354,6 +355,18 @@ impl AdminClient {
         })
     }
 
+    /// Like [`Self::send`], with `content` as the body.
+    pub(crate) fn upload<R, T: Reads<R>>(
+        &self,
+        request: &ApiRequest<R>,
+        content: Content,
+    ) -> Result<T, Failure> {
+        let head = Request::builder().method(&request.method).uri(&request.uri);
+        self.exchange_of(head, content, async |response| {
+            read_json(response.status(), &read_body(response).await?)
+        })
+    }
+
     /// Like [`Self::send`], but warns if the host knows that its answer may be out of date.
     pub(crate) fn get_state<R, T: Reads<R>>(&self, request: &ApiRequest<R>) -> Result<T, Failure> {
         let answer = self.send(request);
@@ -539,7 +552,7 @@ impl AdminClient {
     fn exchange_of<T>(
         &self,
         request: Builder,
-        body: Bytes,
+        body: impl Into<Content>,
         read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let is_change = request.method_ref().is_some_and(|method| !method.is_safe());
@@ -566,13 +579,13 @@ impl Endpoint {
     pub(crate) async fn exchange<T>(
         &self,
         request: Builder,
-        body: Bytes,
+        body: impl Into<Content>,
         shared: Option<&OnceCell<LatticeConnection>>,
         read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let mut request = request
             .header("host", "localhost")
-            .body(Full::new(body))
+            .body(body.into())
             .map_err(|error| Failure::new(Exit::Usage, &error))?;
 
         match self {
@@ -603,7 +616,7 @@ impl Endpoint {
 
 async fn over_socket<T>(
     socket: &Path,
-    request: Request<Full<Bytes>>,
+    request: Request<Content>,
     read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let connected = async {
@@ -633,7 +646,7 @@ async fn over_socket<T>(
 async fn over_stream<T>(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     address: &str,
-    request: Request<Full<Bytes>>,
+    request: Request<Content>,
     read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))

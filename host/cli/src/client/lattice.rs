@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, FuturesUnordered, StreamExt as _};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
 use tokio::time::{Instant, sleep, timeout};
 use wasmtime_wasi_http::Error;
 use weft_api::protocol::{
@@ -34,6 +34,7 @@ use weft_lattice::transport::Transport;
 use weft_lattice::transport::nats::{NatsTransport, Role};
 use weft_runtime::group::GroupClient;
 
+use super::content::Content;
 use crate::failure::{Exit, Failure};
 
 /// How long a host may take to return its address.
@@ -124,7 +125,7 @@ impl LatticeConnection {
     pub(crate) async fn send(
         &self,
         settings: &LatticeSettings,
-        mut request: Request<Full<Bytes>>,
+        mut request: Request<Content>,
     ) -> Result<Response<Body>, Failure> {
         if !request.method().is_safe() {
             request
@@ -180,7 +181,7 @@ async fn send_to_controller(
     connection: &LatticeConnection,
     streams: &Streams,
     settings: &LatticeSettings,
-    request: Request<Full<Bytes>>,
+    request: Request<Content>,
 ) -> Result<Response<Body>, Failure> {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     let is_repeatable = is_repeatable(&request);
@@ -206,7 +207,7 @@ async fn send_to_controller(
         };
         let request = request
             .clone()
-            .map(|body| body.map_err(|never| -> Error { match never {} }));
+            .map(|body| body.map_err(|error| Error::InternalError(Some(error.to_string()))));
 
         match send(&reach, api_call(HOST_TARGET, &caller()), false, request).await {
             Ok((response, _)) => return Ok(response.map(Body::new)),
@@ -316,7 +317,7 @@ async fn send_with_namespace_rights(
     }: &LatticeConnection,
     settings: &LatticeSettings,
     namespace: &str,
-    mut request: Request<Full<Bytes>>,
+    mut request: Request<Content>,
 ) -> Result<Response<Body>, Failure> {
     let failed = |error: &dyn std::error::Error| Failure::new(Exit::Unreachable, error);
     let writes = !matches!(*request.method(), Method::GET | Method::HEAD);
@@ -465,19 +466,21 @@ fn rest_of(headers: &[Header]) -> Option<Bytes> {
 }
 
 /// Encodes the request as the arguments of a call.
-async fn encoded(request: Request<Full<Bytes>>) -> Result<Bytes, Failure> {
+async fn encoded(request: Request<Content>) -> Result<Bytes, Failure> {
     let (head, body) = request.into_parts();
-    let body = body
-        .collect()
-        .await
-        .map_or_else(|never| match never {}, |body| body.to_bytes());
-    if body.len() > REQUEST_LEN_MAX {
+    if body.len() > REQUEST_LEN_MAX as u64 {
         let text = format!(
             "the request is {} bytes long, but requests with --namespace are limited to {REQUEST_LEN_MAX} bytes",
             body.len()
         );
         return Err(Failure::text(Exit::Input, text));
     }
+    let body = body
+        .collect()
+        .await
+        .map_err(|error| Failure::new(Exit::Input, &error))?
+        .to_bytes();
+
     let headers = head
         .headers
         .iter()

@@ -3,4 +3,5 @@
 mod answers;
 mod certificates;
 mod http;
+mod long_requests;
 pub(crate) mod web;

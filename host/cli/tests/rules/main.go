@@ -3,8 +3,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -79,6 +81,18 @@ func handle(w http.ResponseWriter, r *http.Request) {
 		}()
 	case "/request":
 		go http.Get(text)
+	case "/recover":
+		if _, err := http.Get(text); err != nil {
+			slog.Error("the request failed", "error", err)
+		}
+	case "/ask", "/stream":
+		if r.URL.Path == "/stream" {
+			w.(http.Flusher).Flush()
+		}
+		request, _ := http.NewRequestWithContext(r.Context(), http.MethodGet, text, nil)
+		if _, err := http.DefaultClient.Do(request); errors.Is(err, context.Canceled) {
+			fmt.Println("the client of", r.URL.Path, "has left")
+		}
 	}
 	fmt.Fprint(w, token, " ", rand.Float64())
 }

@@ -9,8 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use parking_lot::Mutex;
+use weft_engine::admission::Computing;
+use weft_engine::cpu::COMPUTED_LONG;
 
 use super::GuestFuture;
 
@@ -141,6 +144,7 @@ pub(super) struct InTurn<O> {
     guest_id: GuestId,
     /// Whether the queue knows the guest.
     is_queued: bool,
+    computing: Option<Computing>,
 }
 
 impl<O> InTurn<O> {
@@ -148,11 +152,18 @@ impl<O> InTurn<O> {
         let guest_id = GuestId(turns.last_id.fetch_add(1, Relaxed) + 1);
         Self {
             is_queued: false,
+            computing: None,
             guest,
             turns,
             actor,
             guest_id,
         }
+    }
+
+    /// Tells the actor's admission when the guest needs a processor.
+    pub(super) fn counted_as(mut self, computing: Computing) -> Self {
+        self.computing = Some(computing);
+        self
     }
 }
 
@@ -177,6 +188,7 @@ impl<O> Future for InTurn<O> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<O> {
         let this = &mut *self;
+        this.computing.iter_mut().for_each(Computing::wake);
         if this.is_queued || !this.turns.try_add(-1) {
             this.is_queued = !this
                 .turns
@@ -185,8 +197,14 @@ impl<O> Future for InTurn<O> {
         if this.is_queued {
             return Poll::Pending;
         }
-        let _turn = Turn(&this.turns);
-        this.guest.as_mut().poll(cx)
+
+        let (_turn, began) = (Turn(&this.turns), Instant::now());
+        COMPUTED_LONG.set(false);
+        let polled = this.guest.as_mut().poll(cx);
+        if let Some(computing) = &mut this.computing {
+            computing.end_turn(began.elapsed(), polled.is_pending() && COMPUTED_LONG.get());
+        }
+        polled
     }
 }
 

@@ -29,7 +29,7 @@ use weft_observability::trace::step::traced_as;
 use super::lazy::LazyComponent;
 use super::{ArtifactError, Components, SLOTS_SLACK};
 use crate::loader::LoadedComponent;
-use crate::redaction::Redaction;
+use weft_secrets::Redaction;
 
 /// The most start-ups that calls can cause at once. Each holds an instance and two copies of its memory.
 const RUNNING_MAX: usize = 2;

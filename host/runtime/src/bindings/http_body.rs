@@ -178,7 +178,9 @@ impl Pipe {
                 return;
             }
             (state.end, state.trailers) = (Some(end), trailers);
-            if (self.side, end) == (Side::Response, End::Finished) {
+            if self.side == Side::Response
+                && (end == End::Finished || end == End::Dropped && self.call.has_client_left())
+            {
                 self.call.note_finished_body();
             }
             if let Some(why) = self.why_broken(&state) {

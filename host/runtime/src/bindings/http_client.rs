@@ -394,6 +394,8 @@ fn log_denial(call: &Invocation, route: &HttpRoute, to: &Uri, error: &HttpError)
         HttpError::DestinationIpProhibited(address) => *address,
         _ => return,
     };
+    call.causes
+        .note_denial(&format_args!("a request to {}", server(to)));
     if !call.actor.may_log_failure() {
         return;
     }

@@ -109,7 +109,7 @@ fn start<T: Send + 'static>(
 ) -> Started<Result<T, String>> {
     let limits = &call.actor.limits;
     let memory_left = limits.memory_bytes.saturating_sub(context.data().memory.used());
-    let time_left = limits.cpu_time.saturating_sub(call.cpu.used_at(Instant::now()));
+    let time_left = call.cpu.left_at(Instant::now());
     Ok(async move {
         let (cost, work) = job?;
         if cost.bytes > memory_left {

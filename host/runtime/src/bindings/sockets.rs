@@ -128,6 +128,8 @@ fn lookup(
                     .iter()
                     .any(|pattern| pattern.allows_lookup(&name))
             }) else {
+                call.causes
+                    .note_denial(&format_args!("a connection to {}", excerpt(&name)));
                 log_denial(&call.actor, &format!("tcp://{}:PORT", excerpt(&name)));
                 return Err(ErrorCode::PermanentResolverFailure);
             };

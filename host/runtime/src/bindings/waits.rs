@@ -21,6 +21,9 @@ use crate::tape::Tape;
 
 type Pollable = Resource<DynPollable>;
 
+/// The duration of the timer that fires when the client leaves. On other hosts, it lasts 146 years. See `docs/reference/reports.md`.
+const UNTIL_DEPARTURE_NS: u64 = (1 << 62) + 1;
+
 /// The versions in this module are the versions that wasmtime links.
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     let mut clock = linker.instance("wasi:clocks/monotonic-clock@0.2.12")?;
@@ -61,11 +64,11 @@ pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtim
 }
 
 fn subscribe(mut context: Context<'_>, nanos: u64) -> wasmtime::Result<(Pollable,)> {
-    context
-        .data()
-        .call()
-        .active_tape()
-        .inspect(|tape| tape.set_timer(nanos));
+    let call = context.data().call();
+    let departure = (nanos == UNTIL_DEPARTURE_NS).then(|| call.departure().clone());
+    if let Some(tape) = call.active_tape().filter(|_| departure.is_none()) {
+        tape.set_timer(nanos);
+    }
 
     let due = Instant::now().checked_add(Duration::from_nanos(nanos));
     let Some(due) = due.filter(|_| nanos > 0) else {
@@ -73,7 +76,7 @@ fn subscribe(mut context: Context<'_>, nanos: u64) -> wasmtime::Result<(Pollable
         return Ok((monotonic_clock::Host::subscribe_duration(&mut clocks, nanos)?,));
     };
 
-    Ok((Timer::subscribe(context.data_mut().table(), due)?,))
+    Ok((Timer::subscribe(context.data_mut().table(), due, departure)?,))
 }
 
 /// Returns when the first of `all` is due, if the guest has responded and all of them are timers that are not due yet.
@@ -166,6 +169,7 @@ async fn become_ready(
     patience: Duration,
 ) -> wasmtime::Result<bool> {
     for pollable in pollables {
+        Timer::trigger(table, pollable);
         let Ok(ready) = tokio::time::timeout(
             patience,
             poll::HostPollable::block(table, Resource::new_borrow(pollable)),

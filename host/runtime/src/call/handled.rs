@@ -143,6 +143,9 @@ pub(super) fn count_handled(caller: &Invocation, at: ImportedFunction, error: &C
         return;
     }
     let target = Target::of(caller, at);
+    if error.kind == ErrorKind::Denied {
+        caller.causes.note_denial(&format_args!("a call of {target}"));
+    }
     caller
         .causes
         .dependency_failed(&format_args!("{target}: {}", error.kind));

@@ -29,6 +29,14 @@ struct Known {
     uncaught: Option<String>,
     /// The last exception that the guest has caught and logged, as web frameworks do.
     logged: Option<String>,
+    /// The last dependency that the host has denied.
+    denial: Option<String>,
+    /// Whether the guest has logged an error, which stands for an exception in Go and Rust.
+    has_logged_error: bool,
+    /// The error with which the guest has marked the span of its request.
+    marked: Option<String>,
+    /// Whether later exceptions and marks are ignored.
+    is_closed: bool,
     /// Why the body of its response is incomplete.
     broken_body: Option<String>,
     /// Whether an incomplete body is no fault of the guest.
@@ -49,6 +57,44 @@ impl Causes {
         self.edit(|known| known.dependency = Some(one_line(&cause.to_string(), CAUSE_LEN_MAX)));
     }
 
+    /// Notes that the host has denied the guest access to `what`.
+    pub(crate) fn note_denial(&self, what: &dyn Display) {
+        self.edit(|known| known.denial = Some(one_line(&what.to_string(), CAUSE_LEN_MAX)));
+    }
+
+    pub(crate) fn note_logged_error(&self) {
+        self.edit(|known| known.has_logged_error |= !known.is_closed);
+    }
+
+    /// Notes that the guest has marked the span of its request as failed.
+    pub(crate) fn note_mark(&self, error: &str) {
+        let text = format!("the actor has marked the request as failed: {error}");
+        self.edit(|known| {
+            if !known.is_closed {
+                known.marked = Some(one_line(text.trim_suffix(": "), CAUSE_LEN_MAX));
+            }
+        });
+    }
+
+    /// Ignores the failures that the guest reports from now on, because they follow from the departure of its client.
+    pub(crate) fn close(&self) {
+        self.edit(|known| (known.is_closed, known.is_body_excused) = (true, true));
+    }
+
+    /// Why a response has failed although its status is good. A guest may recover from an outage, but a denial lasts until a deploy.
+    #[inline]
+    pub(crate) fn failure_within_response(&self) -> Option<String> {
+        let known = self.0.get()?.lock();
+        let logged = known
+            .logged
+            .as_deref()
+            .or(known.has_logged_error.then_some("an error"));
+        let denied = known.denial.as_ref().zip(logged);
+        let denied = denied
+            .map(|(what, logged)| format!("the host has denied {what}, and the actor has logged {logged}"));
+        denied.or_else(|| known.marked.clone())
+    }
+
     pub(crate) fn dependency(&self) -> Option<String> {
         self.0.get()?.lock().dependency.clone()
     }
@@ -60,6 +106,9 @@ impl Causes {
             CAUSE_LEN_MAX,
         );
         self.edit(|known| {
+            if known.is_closed {
+                return;
+            }
             if is_uncaught {
                 known.uncaught.get_or_insert(text);
             } else {
@@ -94,11 +143,6 @@ impl Causes {
     /// Lets the response's body be incomplete, because it must not have content, or because the request's body has failed.
     pub fn excuse_body(&self) {
         self.edit(|known| known.is_body_excused = true);
-    }
-
-    /// Whether [`Self::excuse_body`] was called.
-    pub fn is_body_excused(&self) -> bool {
-        self.0.get().is_some_and(|known| known.lock().is_body_excused)
     }
 
     /// Why the client has got only a part of the response.

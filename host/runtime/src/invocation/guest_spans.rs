@@ -114,6 +114,13 @@ impl Invocation {
         if let Some((_, route)) = route.filter(|_| is_own || span.kind == Kind::Server) {
             self.report_route(&route.to_string());
         }
+        if let Some(error) = span
+            .error
+            .as_ref()
+            .filter(|_| is_own || span.kind == Kind::Server)
+        {
+            self.causes.note_mark(error);
+        }
         if is_own {
             return self.span.add_from_guest(&span);
         }

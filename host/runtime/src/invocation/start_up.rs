@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use weft_compose::text::one_line;
 
-use crate::clock::MonotonicClock;
-use crate::redaction::Redaction;
+use weft_engine::clock::MonotonicClock;
+use weft_secrets::Redaction;
 
 /// The longest reason that a guest can give, in characters.
 const REASON_LEN_MAX: usize = 400;

@@ -113,7 +113,7 @@ impl SharedInstances {
 
         let call = job
             .call
-            .for_instance(now + OPEN_FOR + limits.timeout + limits.stream_timeout);
+            .for_instance(now + OPEN_FOR + limits.timeout.max(limits.stream_timeout) + limits.stream_timeout);
         let live = LiveInstance::of(&call, &component);
 
         let (jobs, inbox) = mpsc::unbounded_channel();

@@ -10,7 +10,7 @@ use weft_observability::metrics::nanos;
 use weft_values::recording::log::new_seed;
 
 use super::Tape;
-use crate::clock::MonotonicClock;
+use weft_engine::clock::MonotonicClock;
 
 const WALL: usize = 0;
 const MONOTONIC: usize = 1;

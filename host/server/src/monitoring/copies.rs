@@ -40,6 +40,8 @@ struct Row {
     rejected: u64,
     #[serde(default)]
     limited: u64,
+    #[serde(default)]
+    unanswered: u64,
     nanos: u64,
     buckets: Vec<u64>,
 }
@@ -63,6 +65,7 @@ impl Row {
                     &mut rest.shed,
                     &mut rest.rejected,
                     &mut rest.limited,
+                    &mut rest.unanswered,
                     &mut rest.nanos,
                 ];
                 let given = [
@@ -71,6 +74,7 @@ impl Row {
                     given.shed,
                     given.rejected,
                     given.limited,
+                    given.unanswered,
                     given.nanos,
                 ]
                 .into_iter()
@@ -111,6 +115,7 @@ impl Row {
             shed: counts.shed,
             rejected: counts.rejected,
             limited: counts.limited,
+            unanswered: counts.unanswered,
             nanos: counts.nanos,
             buckets: counts.buckets.into(),
         })
@@ -141,6 +146,7 @@ impl Row {
             shed: self.shed,
             rejected: self.rejected,
             limited: self.limited,
+            unanswered: self.unanswered,
             nanos: self.nanos,
             ..Counts::default()
         };

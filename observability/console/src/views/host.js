@@ -34,8 +34,10 @@ function drainButton(host, movesData) {
     if (!confirm(`${question}?`)) return;
     notify(`Draining ${host}, which can take minutes …`);
     try {
-      const { may_stop: mayStop, reasons } = await post("/v1/console/drain", { host, move_data: movesData });
-      notify(mayStop ? `${host} can be stopped.` : `${host} should not be stopped yet: ${reasons.join(". Also, ")}.`);
+      const drained = await post("/v1/console/drain", { host, move_data: movesData });
+      if (!drained.may_stop) notify(`${host} should not be stopped yet: ${drained.reasons.join(". Also, ")}.`);
+      else if (drained.streams) notify(`${host} is drained, but still serves streams: ${drained.streams} remain.`);
+      else notify(`${host} can be stopped.`);
     } catch (error) {
       notify(`The drain of ${host} failed: ${error instanceof Error ? error.message : error}`);
     }

@@ -17,10 +17,10 @@ const SHOWN_MAX = 3;
 /** The rules may miss a cause, so the requests of the last minute decide whether this is good news. @param {Sample[]} history */
 function noProblem(history) {
   const lately = history.filter(({ end }) => end > seconds() - 60);
-  const sum = (/** @type {"good" | "rejected" | "failed"} */ result) =>
+  const sum = (/** @type {"good" | "rejected" | "failed" | "unanswered"} */ result) =>
     lately.reduce((sum, { requests }) => sum + (requests?.[result] ?? 0), 0);
 
-  const all = sum("good") + sum("rejected") + sum("failed");
+  const all = sum("good") + sum("rejected") + sum("failed") + sum("unanswered");
   const tone = successTone(sum("good"), sum("failed"), all);
   const doubt =
     tone === "good" ? "" : `, but ${goodPercent(sum("good"), all)}% of the last minute's requests were good`;

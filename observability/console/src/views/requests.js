@@ -32,9 +32,10 @@ export function requestSummary({ requests, statuses = [] }, app) {
   const rejected = requests.rejected ?? 0;
   const routed = statuses.filter(({ name }) => name !== NO_ROUTE);
   const unrouted = sumOf(statuses) - sumOf(routed);
-  const tone = successTone(calls - errors - rejected, errors, calls);
+  const good = Math.max(0, calls - errors - rejected - (requests.unanswered ?? 0));
+  const tone = successTone(good, errors, calls);
   const figures = [
-    ["Good", `${goodPercent(calls - errors - rejected, calls)}%`, tone === "good" ? "" : tone],
+    ["Good", `${goodPercent(good, calls)}%`, tone === "good" ? "" : tone],
     ["Rejected", percent({ calls, errors: rejected }), rejected ? "warn" : ""],
     ["Failed", percent({ calls, errors }), errors ? "bad" : ""],
     ["Rate", rate(requests.rate)],

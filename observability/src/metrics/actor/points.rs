@@ -263,7 +263,7 @@ pub(in crate::metrics) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> 
             actor.result_points(CallResult::ALL.map(CallResult::as_str), &actor.results)
         }),
         family(&HTTP_RESULTS, &|actor| {
-            actor.result_points(["ok", "failed"], &actor.requests)
+            actor.result_points(["ok", "failed", "unanswered"], &actor.requests)
         }),
         family(&HTTP_CLIENT_ERRORS, &ActorMetrics::client_error_points),
         family(&CALL_ERRORS, &ActorMetrics::call_error_points),

@@ -55,15 +55,19 @@ actors:
       weft:sql: {{ provider: database }}
   hello:
     component: {}
+  scripted:
+    component: {}
 providers:
   values: {{ capability: key-value, backend: redb }}
   database: {{ capability: sql, backend: sqlite }}
 routes:
   - {{ actor: hostile, path: /hostile, stripPrefix: true }}
   - {{ actor: hello, path: /hello, stripPrefix: true }}
+  - {{ actor: scripted, path: /scripted, stripPrefix: true }}
 ",
         hostile.display(),
-        hello.display()
+        hello.display(),
+        subjects.guest("scripted").display()
     );
     fs::write(subjects.arena(), text)?;
     Ok(())

@@ -4,6 +4,7 @@ import { STATUS_CODES } from "unenv/node/internal/http/constants";
 import { served } from "../../runtime/handler.ts";
 import { hooks } from "../../runtime/hooks.ts";
 import { withoutWrites } from "../../runtime/start-up.ts";
+import { client, onDeparture } from "../../runtime/wasi/client.ts";
 import { targetOf } from "../../runtime/wasi/common.ts";
 import { WORK_MS_MAX, whenQuiet } from "../../runtime/wasi/loop.ts";
 import { STATE } from "../../runtime/web/idl.ts";
@@ -16,6 +17,8 @@ import { type Body, type HeaderValue, OutgoingMessage, coded } from "./outgoing.
 /** A request that repeats the start-up waits for its timers that are due within this time. */
 const SETTLING_MS = 10;
 const FIRST_FREE_PORT = 49_152;
+/** The status of a response that nobody receives, as in the logs of nginx. */
+const CLIENT_HAS_LEFT = 499;
 /** The limits that an app can set as options or as properties of its server. */
 const LIMITS = "headersTimeout maxConnections maxHeadersCount maxHeaderSize requestTimeout timeout";
 const BY_HOST = "the host reads the requests: use the actor's `limits`";
@@ -209,7 +212,8 @@ export async function respond(request: Request, port?: number): Promise<Response
     response.once("finish", () => response.destroy());
     const closed = new Promise((close) => response.once("close", close)).then(async () => {
       if (!response.finished) {
-        reject(new Error("the response was destroyed before its end"));
+        if (client.hasLeft) resolve(new OwnResponse(null, { status: CLIENT_HAS_LEFT }));
+        else reject(new Error("the response was destroyed before its end"));
         message.destroy();
       } else if (message.readableFlowing === null) message.resume();
       // The listeners of both streams may still start work.
@@ -219,6 +223,7 @@ export async function respond(request: Request, port?: number): Promise<Response
     process.nextTick(() => {
       server.emit("request", message, response);
       hooks.context?.waitUntil(closed);
+      onDeparture(() => response.finished || (response.destroy(), message.socket.destroy()));
     });
   });
 }

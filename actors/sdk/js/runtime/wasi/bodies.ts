@@ -1,4 +1,5 @@
 // The bodies of `wasi:http`. Each object owns its handles, and drops them when its body ends.
+import { checkClient } from "./client.ts";
 import { byteAt, free, handleIn, place, placed, takeBytes, takeText, wasi, wordAt } from "./core.ts";
 import { stopWaiting, waitFor } from "./loop.ts";
 
@@ -99,9 +100,12 @@ export class OutgoingBody {
   declare body: number;
   declare stream: number;
   declare pollable: number;
+  /** Called if the body closes before it is complete. */
+  declare onAbort: (() => void) | undefined;
 
   constructor(body: number) {
     this.isOpen = true;
+    this.onAbort = undefined;
     this.pollable = 0;
     this.body = body;
     this.stream = handleIn(wasi.outgoingBody$write(body));
@@ -112,6 +116,7 @@ export class OutgoingBody {
     if (byteAt(result) === 0) return free(result);
     const failure = takeFailure(result + failureAt);
     free(result);
+    checkClient();
     this.abort();
     if (failure) throw failure;
   }
@@ -160,6 +165,7 @@ export class OutgoingBody {
    * a recording has the order of reads only.
    */
   async copyFrom(source: IncomingBody): Promise<void> {
+    this.onAbort = () => source.end();
     while (this.isOpen && source.stream() !== 0) {
       const room = this.room();
       if (room === 0) {
@@ -197,6 +203,8 @@ export class OutgoingBody {
 
   /** Ends the body so that its receiver knows that it is incomplete. */
   abort(): void {
-    if (this.dropStream()) wasi.drop$outgoingBody(this.body);
+    if (!this.dropStream()) return;
+    wasi.drop$outgoingBody(this.body);
+    this.onAbort?.();
   }
 }

@@ -4,6 +4,7 @@
 // which fires when all promise jobs have run (tools/timers.js). Each such turn runs one task, and blocks if none is ready. The engine must
 // have no other tasks, because they would not run meanwhile.
 import { hooks } from "../hooks.ts";
+import { client, departurePollable, noteDeparture } from "./client.ts";
 import { free, place, placed, wasi, wordAt } from "./core.ts";
 import { sendDropped } from "./reports.ts";
 
@@ -166,6 +167,8 @@ export function removeTimer(id: number): void {
 /** Blocks until a pollable or the first timer is ready, and queues the tasks of all that are ready. */
 function poll(): void {
   const pollables = [...waiting.keys()];
+  const departure = client.listeners.length > 0 && departurePollable();
+  if (departure) pollables.push(departure);
   const timer = timers.at(0);
   // The host decides when a timer has fired, so that a replay repeats the order of events.
   if (timer) {
@@ -179,7 +182,8 @@ function poll(): void {
     const pollable = pollables[wordAt(at)];
     const task = waiting.get(pollable);
     // An earlier task of this round may cancel the timer or the wait, and a new pollable may get the same number.
-    if (task) ready.push(() => waiting.get(pollable) === task && stopWaiting(pollable)?.());
+    if (pollable === departure) ready.push(() => client.pollable === departure && noteDeparture());
+    else if (task) ready.push(() => waiting.get(pollable) === task && stopWaiting(pollable)?.());
     else ready.push(() => timers[0] === timer && timers.shift()?.task());
   }
   free(list);

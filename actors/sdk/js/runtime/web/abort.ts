@@ -1,4 +1,5 @@
 // `AbortController` and `AbortSignal`, as the DOM standard defines them.
+import { onDeparture } from "../wasi/client.ts";
 import { background } from "../wasi/loop.ts";
 import { Event, EventTarget, abortActions, addHandlerAttribute, dispatch } from "./events.ts";
 import { INTERNAL, STATE, expose } from "./idl.ts";
@@ -68,6 +69,13 @@ export class AbortSignal extends EventTarget {
   throwIfAborted(): void {
     if (this.aborted) throw this.reason;
   }
+}
+
+/** Returns a signal that aborts when the client of the current request leaves. */
+export function signalOfClient(): AbortSignal {
+  const signal = new AbortSignal(INTERNAL);
+  onDeparture(() => abort(signal, new DOMException("The client has left", "AbortError")));
+  return signal;
 }
 
 class AbortController {

@@ -1,5 +1,6 @@
 // The body of a request or a response. It becomes a stream only if the app asks for one, because streams are slow.
 import { IncomingBody, type OutgoingBody } from "../wasi/bodies.ts";
+import { defer } from "../wasi/loop.ts";
 import { encodeForm, parseForm } from "./form-data.ts";
 import { type Headers, add } from "./headers.ts";
 import { STATE, viewOf } from "./idl.ts";
@@ -12,6 +13,10 @@ export type Source = Whole | IncomingBody | ReadableStream;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
+
+/** Shorter pieces are left to the collector. */
+const SHORT_LEN_MAX = 4096;
+const TRUSTED_AFTER_LEN = 1 << 20;
 
 /** The source of each stream that this module has created. While nobody has read the stream, the source can stand in for it. */
 const origins = new WeakMap<ReadableStream, Source>();
@@ -43,18 +48,34 @@ export async function bytesOf(source: Source): Promise<Bytes> {
   if (typeof source === "string") return encoder.encode(source);
   if (source instanceof Uint8Array) return source;
   if (source instanceof Blob) return new Uint8Array(await source.arrayBuffer());
-  const pieces: Bytes[] = [];
-  if (source instanceof IncomingBody) {
-    for (let piece; (piece = await source.read());) pieces.push(piece);
-  } else {
+  if (source instanceof IncomingBody) return join(() => source.read(), Number(source.announced()));
+
+  const reader = source.getReader();
+  return join(async () => {
+    const { done, value } = await reader.read();
     // The app may fill the same buffer again for its next chunk.
-    for (let next, reader = source.getReader(); !(next = await reader.read()).done;)
-      pieces.push(pieceOf(next.value).slice());
+    return done ? undefined : pieceOf(value).slice();
+  }, 0);
+}
+
+/** Frees bytes that nobody else has. The collector would run only after several copies of a large body have piled up. */
+const release = ({ buffer }: Bytes): void => void (buffer.byteLength > SHORT_LEN_MAX && buffer.transfer(0));
+
+/** Reads pieces into one buffer. It trusts the `announced` length only after the sender has begun to keep its word. */
+async function join(next: () => Promise<Bytes | undefined>, announced: number): Promise<Bytes> {
+  const first = await next();
+  if (!first) return new Uint8Array(0);
+
+  let [whole, len] = [first, first.length];
+  for (let piece; (piece = await next());) {
+    const needed = len + piece.length;
+    const room = needed > TRUSTED_AFTER_LEN && needed <= announced ? announced : Math.ceil(1.25 * needed);
+    if (needed > whole.length) whole = new Uint8Array(whole.buffer.transfer(room));
+    whole.set(piece, len);
+    len = needed;
+    release(piece);
   }
-  if (pieces.length === 1) return pieces[0];
-  const whole = new Uint8Array(pieces.reduce((len, piece) => len + piece.length, 0));
-  pieces.reduce((at, piece) => (whole.set(piece, at), at + piece.length), 0);
-  return whole;
+  return len === whole.length ? whole : new Uint8Array(whole.buffer.transfer(len));
 }
 
 export class Content {
@@ -186,6 +207,10 @@ export async function writeAll(source: Source, to: OutgoingBody): Promise<void> 
   if (source instanceof IncomingBody) return to.copyFrom(source);
   if (isWhole(source)) return to.write(await bytesOf(source));
   const reader = source.getReader();
+  const cancel = () => reader.cancel().catch(() => undefined);
+  // A pending read must end too. The reactions to an aborted signal come first, while the stream still works.
+  to.onAbort = () => defer(cancel);
+  if (!to.isOpen) to.onAbort();
   try {
     while (to.isOpen) {
       const { done, value } = await reader.read();
@@ -198,7 +223,6 @@ export async function writeAll(source: Source, to: OutgoingBody): Promise<void> 
     reader.cancel(error).catch(() => undefined);
     throw error;
   }
-  reader.cancel().catch(() => undefined);
 }
 
 /** Ends a body that nobody will read. */
@@ -236,7 +260,10 @@ export abstract class Body {
     return new Blob([await take(this)], { type: this.headers.get("content-type") ?? "" });
   }
   async formData(): Promise<FormData> {
-    return parseForm(await take(this), this.headers.get("content-type") ?? "");
+    const bytes = await take(this);
+    const form = parseForm(bytes, this.headers.get("content-type") ?? "");
+    release(bytes);
+    return form;
   }
 }
 

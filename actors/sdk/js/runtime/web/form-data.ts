@@ -51,7 +51,7 @@ function parse(bytes: Uint8Array<ArrayBuffer>, boundary?: string): FormData {
     const [start, headEnd] = [at, find(bytes, blankLine, at)];
     at = find(bytes, delimiter, start);
     if (headEnd < 0 || at < headEnd + 2) throw invalid();
-    append(form, decoder.decode(bytes.subarray(start, headEnd)), bytes.slice(headEnd + blankLine.length, at));
+    append(form, decoder.decode(bytes.subarray(start, headEnd)), bytes.subarray(headEnd + blankLine.length, at));
   }
   return form;
 }

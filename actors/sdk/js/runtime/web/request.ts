@@ -5,7 +5,7 @@ import { targetOf } from "../wasi/common.ts";
 import { handleIn, wasi } from "../wasi/core.ts";
 import { authorityOf, takeHeaders } from "../wasi/heads.ts";
 import { type Packed, packedBody, packedHeaders, unpack } from "../wasi/packed.ts";
-import { AbortSignal } from "./abort.ts";
+import { AbortSignal, signalOfClient } from "./abort.ts";
 import { Content, includeBody } from "./body.ts";
 import { Headers, TOKEN, add, announcedLength, copyOf, received } from "./headers.ts";
 import { INTERNAL, STATE, dictionary, expose, requireArguments } from "./idl.ts";
@@ -31,7 +31,7 @@ interface RequestState {
   headers: Headers | undefined;
   content: Content | null;
   redirect: string;
-  /** The signal of the options. */
+  /** The signal of the options, or of the client. */
   followed: AbortSignal | undefined;
   signal: AbortSignal | undefined;
   options: Record<string, unknown>;
@@ -70,6 +70,9 @@ export function headersOf(state: RequestState): Headers {
   return (state.headers = headers);
 }
 
+const followedBy = (state: RequestState): AbortSignal | undefined =>
+  state.incoming ? (state.followed ??= signalOfClient()) : state.followed;
+
 export class Request {
   declare [STATE]: RequestState;
 
@@ -83,7 +86,7 @@ export class Request {
       headers: ownHeaders,
       method: ownMethod,
       redirect = from?.redirect ?? "follow",
-      signal = from?.followed,
+      signal = from && followedBy(from),
     } = init;
     const url = from?.url ?? parsed(input);
     const method = ownMethod === undefined ? (from?.method ?? "GET") : methodFrom(ownMethod);
@@ -134,10 +137,10 @@ export class Request {
     return "half";
   }
 
-  /** The signal of an incoming request never aborts, because the host ends the invocation when its client leaves. */
   get signal(): AbortSignal {
     const state = this[STATE];
-    return (state.signal ??= AbortSignal.any(state.followed ? [state.followed] : []));
+    const followed = followedBy(state);
+    return (state.signal ??= AbortSignal.any(followed ? [followed] : []));
   }
 
   clone(): Request {

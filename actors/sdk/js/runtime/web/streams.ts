@@ -48,6 +48,12 @@ export function streamOfWhole(load: () => Bytes | Promise<Bytes>): ReadableStrea
   });
 }
 
+/** A blob is read in pieces of this length, so that its stream needs no second copy of it. */
+const PIECE_LEN_MAX = 1 << 20;
+
 define(Blob.prototype, "stream", function stream(this: Blob) {
-  return streamOfWhole(async () => new Uint8Array(await this.arrayBuffer()));
+  let at = 0;
+  return streamFrom(async () =>
+    at < this.size ? new Uint8Array(await this.slice(at, (at += PIECE_LEN_MAX)).arrayBuffer()) : undefined,
+  );
 });

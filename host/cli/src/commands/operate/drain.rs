@@ -38,7 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
     after_help = "Examples:\n  weft drain eu-2                  move the actors that run only on eu-2\n  weft drain eu-2 --move-data      also move the data that is stored on eu-2\n\n\
         The exit code is 0 once the host is safe to stop: no actor is placed on it, it stores no provider\n\
         data, no scheduled run or job depends on it, and the other controllers form a majority without it and\n\
-        without other drained hosts. Actors that run on every host keep running on this host until it stops.\n\n\
+        without other drained hosts. Actors that run on every host keep running on this host until it stops.\n\
+        If the host still serves uploads or streamed responses, the command says how many.\n\n\
         The host stays cordoned (no actors are placed on it), even after a restart, until you run `weft\n\
         uncordon`. It is safe to interrupt this command and run it again."
 )]
@@ -69,6 +70,8 @@ pub(crate) struct Drained {
     may_stop: bool,
     /// The reasons why the host can't be stopped.
     reasons: Vec<String>,
+    /// The uploads and streamed responses that the host still serves.
+    streams: u64,
 }
 
 /// The other available hosts, by name.
@@ -177,6 +180,12 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
     }
     match output {
         Output::Json => Ok(()),
+        Output::Text if drained.streams > 0 => print(&format!(
+            "{own} is drained, but still serves {} stream{}. A stop waits for streams only as long as the host's --drain-timeout: \
+             run `weft drain {own}` again to see whether any remain",
+            drained.streams,
+            if drained.streams == 1 { "" } else { "s" }
+        )),
         Output::Text => print(&format!("{own} can be stopped")),
     }
 }
@@ -298,6 +307,7 @@ fn move_work(client: &AdminClient, drain: &Order<'_>, output: Output) -> Result<
 
         drained.reasons.extend(work::wait_for_running_work(client, own)?);
         drained.reasons.extend(work::stranded_queues(client, own)?);
+        drained.streams = work::lasting_streams(client, own)?;
         if !drain.keep_data {
             drained.reasons.extend(abandoned_files(client, own)?);
         }

@@ -70,7 +70,7 @@ pub(crate) enum Blob {
     Ls(Listing),
     /// Upload a file, or all files in a folder.
     ///
-    /// An object with the same name is replaced. A file is limited to 1 GiB.
+    /// An object with the same name is replaced.
     Put(objects::Put),
     /// Download an object, or all objects in a folder.
     ///

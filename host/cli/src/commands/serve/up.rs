@@ -87,7 +87,7 @@ pub(crate) struct Up {
     /// Time after which an idle instance that is kept for reuse is dropped.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().reuse_idle), value_parser = duration, hide_short_help = true)]
     reuse_idle: Duration,
-    /// Let an invocation continue if its client disconnects before receiving the response.
+    /// Do not tell an invocation that its client has left, and do not end its stream 3 s later.
     #[arg(long, hide_short_help = true)]
     ignore_client_abort: bool,
     /// Maximum size of a request's body.
@@ -113,7 +113,7 @@ impl Up {
             request_body_bytes: self.max_body,
             reuse: self.reuse,
             reuse_idle: self.reuse_idle,
-            ignore_client_abort: self.ignore_client_abort,
+            ignore_client_abort: self.ignore_client_abort.then_some(true),
             ..Limits::default()
         }
     }

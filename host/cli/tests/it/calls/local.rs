@@ -99,8 +99,8 @@ async fn call_ends_at_the_earlier_deadline_of_caller_and_callee() {
 }
 
 #[tokio::test]
-async fn disconnecting_client_ends_the_whole_call_chain() {
-    let weft = Weft::app(&calls("", ""), &[]);
+async fn cancelled_request_ends_the_whole_call_chain() {
+    let weft = Weft::app(&calls("ignoreClientAbort: false", ""), &[]);
     let mut connection = crate::support::http1(weft.http).await;
     let waiting = request("GET", "/wait?ms=60000").body(empty()).unwrap();
     {

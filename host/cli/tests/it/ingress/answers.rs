@@ -449,14 +449,14 @@ mod slow {
     }
 
     #[tokio::test]
-    async fn guest_finishes_after_its_client_disconnects_if_ignore_client_abort_is_set() {
+    async fn ignore_client_abort_decides_whether_a_guest_finishes_or_is_cancelled() {
         let component = guest(FAULT).display().to_string();
         let app = AppFile::new(&format!(
             "
 apiVersion: weft/v1
 name: leave
 actors:
-  ends: {{ component: {component} }}
+  ends: {{ component: {component}, limits: {{ ignoreClientAbort: false }} }}
   stays: {{ component: {component}, limits: {{ ignoreClientAbort: true }} }}
 routes:
   - {{ actor: ends, path: /ends, stripPrefix: true }}

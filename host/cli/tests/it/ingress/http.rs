@@ -148,8 +148,8 @@ fn mebibytes(count: usize) -> http_body_util::combinators::UnsyncBoxBody<Bytes, 
 }
 
 #[tokio::test]
-async fn upload_to_a_slow_actor_takes_bounded_memory_until_the_deadline() {
-    let weft = Weft::start(&[ECHO], &["--timeout", "2s"]);
+async fn upload_to_a_slow_actor_takes_bounded_memory_until_the_stream_timeout() {
+    let weft = Weft::start(&[ECHO], &["--timeout", "1s", "--stream-timeout", "2s"]);
     weft.get("/headers").await;
     let before = weft.memory_kib("VmHWM");
     let reply = send(

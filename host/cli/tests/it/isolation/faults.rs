@@ -97,9 +97,9 @@ async fn trap_before_the_response_head_is_sent_gives_500() {
 }
 
 #[tokio::test]
-async fn disconnecting_client_ends_its_guest() {
+async fn disconnecting_client_ends_the_stream_of_its_guest() {
     let weft = Weft::start(&[FAULT], &[]);
-    for path in ["/endless-body", "/stall-body", "/sleep?ms=60000"] {
+    for path in ["/endless-body", "/stall-body"] {
         let mut connection = http1(weft.http).await;
         let answer = connection
             .sender

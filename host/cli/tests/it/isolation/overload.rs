@@ -78,8 +78,11 @@ async fn leave(weft: &Weft, path: &str, until: impl Future<Output = ()>) {
 }
 
 #[tokio::test]
-async fn a_disconnected_client_frees_the_slots_of_its_whole_call_chain_for_waiting_calls() {
-    let weft = Weft::app(&calls("", "concurrency: 1, queueWait: 60s"), &[]);
+async fn cancelled_request_frees_the_slots_of_its_whole_call_chain_for_waiting_calls() {
+    let weft = Weft::app(
+        &calls("ignoreClientAbort: false", "concurrency: 1, queueWait: 60s"),
+        &[],
+    );
     let first = leave(&weft, "/wait?ms=60000", async {
         wait_for(&weft, "callee", 1, 1).await;
     });
@@ -97,7 +100,10 @@ async fn a_disconnected_client_frees_the_slots_of_its_whole_call_chain_for_waiti
 
 #[tokio::test]
 async fn client_that_disconnects_while_queued_frees_its_place_in_the_queue() {
-    let weft = Weft::app(&calls("", "concurrency: 1, queueWait: 60s"), &[]);
+    let weft = Weft::app(
+        &calls("ignoreClientAbort: false", "concurrency: 1, queueWait: 60s"),
+        &[],
+    );
     let running = leave(&weft, "/wait?ms=60000", async {
         wait_for(&weft, "callee", 1, 0).await;
         // A second call waits behind the first, and its client disconnects earlier.
@@ -174,7 +180,7 @@ async fn app_gets_its_reserved_slots_while_another_floods_the_host() {
     let app = |name: &str, reserve: &str, guest: &str| {
         AppFile::new(&format!(
             "apiVersion: weft/v1\nname: {name}\n{reserve}actors:\n  only:\n    component: {guest}\n\
-             \x20   limits: {{ queueWait: 60s }}\nroutes:\n  - {{ actor: only, path: /{name}, stripPrefix: true }}\n"
+             \x20   limits: {{ queueWait: 60s, ignoreClientAbort: false }}\nroutes:\n  - {{ actor: only, path: /{name}, stripPrefix: true }}\n"
         ))
     };
     let greedy = app("greedy", "", &fault);

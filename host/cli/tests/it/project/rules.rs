@@ -1,4 +1,4 @@
-//! One table of tests for the rules that all SDKs share: settings, randomness, the start-up, and work after the response.
+//! One table of tests for the rules that all SDKs share: settings, randomness, the start-up, work after the response, and clients that leave.
 //!
 //! `tests/rules` has an actor with the same behaviour in each language. `actors/sdk/tests/state.js` tests the rules of the builders.
 
@@ -7,6 +7,8 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use weft_servers::eventually;
 
 use super::Folder;
@@ -194,6 +196,48 @@ routes: [{{ actor: api }}]",
         self.weft.wait_for_log("fired after 300").await;
     }
 
+    /// The actor passes its signal on to a request that a server never answers, before the head or within a quiet stream.
+    async fn code_learns_that_its_client_has_left(&self) {
+        let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", server.local_addr().unwrap());
+        for path in ["/ask", "/stream"] {
+            let mut client = TcpStream::connect(self.weft.http).await.unwrap();
+            let request = format!(
+                "POST {path} HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n{url}",
+                url.len()
+            );
+            client.write_all(request.as_bytes()).await.unwrap();
+
+            let (mut asked, _) = server.accept().await.unwrap();
+            if path == "/stream" {
+                client.read_u8().await.unwrap();
+            }
+            drop(client);
+
+            self.weft
+                .wait_for_log(&format!("the client of {path} has left"))
+                .await;
+            drop(asked.read_to_end(&mut Vec::new()).await);
+            self.weft.wait_until_idle().await;
+        }
+        assert_eq!(self.failed_calls().await, 0.0, "{}", self.weft.log());
+    }
+
+    async fn failed_calls(&self) -> f64 {
+        let series = r#"weft_actor_results_total{weft_outcome="failed",weft_actor="default/app/api""#;
+        self.weft.metric(series).await.unwrap()
+    }
+
+    async fn logged_denial_is_a_failure_and_a_logged_outage_is_not(&self) {
+        let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        self.post("/recover", &format!("http://{closed}/")).await;
+        self.weft.wait_until_idle().await;
+        assert_eq!(self.failed_calls().await, 0.0);
+
+        self.post("/recover", "http://127.0.0.2:1/").await;
+        eventually("the call has failed", async || self.failed_calls().await == 1.0).await;
+    }
+
     async fn check_work_after_the_response(self) {
         self.timers_fire_and_endless_work_is_not_awaited().await;
         self.late_timer_is_counted().await;
@@ -231,6 +275,10 @@ mod languages {
         let suite = Suite::new(&project.0.path().join("build/api.wasm")).await;
         suite
             .start_up_runs_once_with_real_settings_and_shares_no_random_numbers()
+            .await;
+        suite.code_learns_that_its_client_has_left().await;
+        suite
+            .logged_denial_is_a_failure_and_a_logged_outage_is_not()
             .await;
         suite.start_up_does_not_write().await;
         suite.failed_start_up_names_its_line(file).await;

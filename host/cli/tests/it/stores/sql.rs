@@ -114,8 +114,8 @@ async fn only_committed_transactions_are_stored() {
 }
 
 #[tokio::test]
-async fn transaction_of_a_disconnected_client_is_rolled_back_and_unblocks_writes() {
-    let weft = Weft::app(&app(""), &[]);
+async fn transaction_of_a_cancelled_request_is_rolled_back_and_unblocks_writes() {
+    let weft = Weft::app(&app("ignoreClientAbort: false"), &[]);
     execute(&weft, "CREATE TABLE t (n INTEGER)").await;
     let mut connection = http1(weft.http).await;
     let body = json!([{ "sql": "INSERT INTO t VALUES (1)" }]).to_string();

@@ -173,6 +173,10 @@ pub(super) async fn send(
     // The guest must not take the error of the last attempt to mean that no attempt has arrived.
     let result = result.map_err(|last| after_start.filter(|_| !last.may_have_started()).unwrap_or(last));
 
+    if matches!(&result, Err(Failure::Actor(error)) if error.kind == ErrorKind::Denied) {
+        call.causes
+            .note_denial(&format_args!("a request to {destination}"));
+    }
     if route.actor.is_some()
         && result
             .as_ref()

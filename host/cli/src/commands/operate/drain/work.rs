@@ -1,4 +1,4 @@
-//! The steps of `weft drain` that concern jobs and scheduled runs.
+//! The steps of `weft drain` that concern jobs, scheduled runs and streams.
 
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,9 @@ use crate::output::print_stderr;
 
 /// How long another host may take to start the worker of a queue whose actor it already runs.
 const WORKER_START_MAX: Duration = Duration::from_secs(10);
+
+/// A drained host still takes requests. Short ones are not counted, because at some moment of this time none is running.
+const STREAMS_WAIT: Duration = Duration::from_secs(3);
 
 /// Waits for the scheduled runs and the jobs that would end with the host. Returns a reason if they take too long.
 pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
@@ -50,6 +53,25 @@ pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<O
         if work != reported {
             print_stderr(&format!("weft: waiting for {work}"));
             reported = work;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Returns the number of uploads and streamed responses that keep running on the host `own`.
+pub(super) fn lasting_streams(client: &AdminClient, own: &str) -> Result<u64, Failure> {
+    let until = Instant::now() + STREAMS_WAIT;
+    let mut fewest = u64::MAX;
+    loop {
+        let Diagnostics { hosts, .. } = client.get_with_retries(&ops::GET_DIAGNOSTICS.request())?;
+        fewest = fewest.min(
+            hosts
+                .iter()
+                .find(|facts| facts.host == own)
+                .map_or(0, |facts| facts.streams),
+        );
+        if fewest == 0 || Instant::now() >= until {
+            return Ok(fewest);
         }
         std::thread::sleep(POLL_INTERVAL);
     }

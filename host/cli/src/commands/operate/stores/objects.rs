@@ -1,20 +1,20 @@
 //! `weft blob put` and `weft blob get`: copy files and folders into and out of a blob store.
 
 use std::collections::HashSet;
+use std::fs::File;
 use std::io::Write as _;
 use std::path::{Component, Path, PathBuf};
 
+use bytes::Bytes;
 use serde_json::json;
 use weft_api::{ObjectQuery, StoreOperation, StoreRequest, StoreResult, ops};
 
 use super::{Store, r2};
 use crate::client::admin::AdminClient;
+use crate::client::content::Content;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 use crate::table::text;
-
-/// The command holds one file in memory while it uploads that file.
-const FILE_LEN_MAX: u64 = 1 << 30;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Put {
@@ -70,11 +70,12 @@ impl Put {
 
         for (name, path) in &files {
             print_stderr(&format!("uploading {}", text(name)));
-            let content = std::fs::read(path).map_err(|error| of_file(path, error))?;
+            let file = File::open(path).map_err(|error| of_file(path, error))?;
+            let len = file.metadata().map_err(|error| of_file(path, error))?.len();
             if self.target.r2 {
-                r2::put(&container, name, content)?;
+                r2::put(&container, name, file, len)?;
             } else {
-                container.put(name, content)?;
+                container.put(name, Content::of_file(file, len, Bytes::new()))?;
             }
         }
         print_count("uploaded", files.len(), output)
@@ -95,11 +96,8 @@ impl Put {
                 continue;
             }
 
-            if !metadata.is_file() || metadata.len() > FILE_LEN_MAX {
-                return Err(of_file(
-                    entry.path(),
-                    "this command uploads only regular files of up to 1 GiB",
-                ));
+            if !metadata.is_file() {
+                return Err(of_file(entry.path(), "this command uploads only regular files"));
             }
             let name = self
                 .name_of(entry.path())
@@ -195,7 +193,7 @@ impl Get {
             .unwrap_or(Path::new("."));
         std::fs::create_dir_all(folder).map_err(|error| of_file(folder, error))?;
         let partial = folder.join(format!(".weft-{:016x}", rand::random::<u64>()));
-        let mut file = std::fs::File::create_new(&partial).map_err(|error| of_file(path, error))?;
+        let mut file = File::create_new(&partial).map_err(|error| of_file(path, error))?;
 
         let write = |piece: &[u8]| file.write_all(piece).map_err(|error| of_file(path, error));
         let received = if self.target.r2 {
@@ -244,9 +242,9 @@ impl<'a> Container<'a> {
         }
     }
 
-    pub(super) fn put(&self, name: &str, content: Vec<u8>) -> Result<(), Failure> {
-        let request = ops::WRITE_OBJECT.bytes(&self.query(name), content.into());
-        self.client.send::<_, StoreResult>(&request).map(drop)
+    pub(super) fn put(&self, name: &str, content: Content) -> Result<(), Failure> {
+        let request = ops::WRITE_OBJECT.bytes(&self.query(name), Bytes::new());
+        self.client.upload::<_, StoreResult>(&request, content).map(drop)
     }
 
     pub(super) fn get(

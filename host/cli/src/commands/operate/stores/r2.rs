@@ -1,5 +1,7 @@
 //! Reads and writes the objects of a Worker's R2 bucket, in the format of `actors/sdk/js/workers/r2`.
 
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::time::SystemTime;
 
 use base64::Engine as _;
@@ -11,6 +13,7 @@ use weft_api::StoreOperation;
 use weft_engine::digest::{Digest, hex};
 
 use super::objects::{Container, all_pages};
+use crate::client::content::Content;
 use crate::failure::{Exit, Failure};
 use crate::table::text;
 
@@ -50,8 +53,9 @@ pub(super) fn keys(container: &Container<'_>) -> Result<Vec<String>, Failure> {
 }
 
 /// Adds an object. It replaces none, because only the Worker can swap an entry and delete the former blob safely.
-pub(super) fn put(container: &Container<'_>, key: &str, mut content: Vec<u8>) -> Result<(), Failure> {
-    let md5 = hex(&Md5::digest(&content));
+pub(super) fn put(container: &Container<'_>, key: &str, file: File, size: u64) -> Result<(), Failure> {
+    let md5 =
+        md5_of(&file, size).map_err(|error| Failure::text(Exit::Input, format!("{}: {error}", text(key))))?;
     match entry_of(container, key)? {
         Some(entry) if entry.checksums.md5 == md5 => return Ok(()),
         Some(_) => {
@@ -66,7 +70,7 @@ pub(super) fn put(container: &Container<'_>, key: &str, mut content: Vec<u8>) ->
 
     let key_hash = Digest::of(key.as_bytes()).to_hex();
     let version = hex(&rand::random::<[u8; 16]>());
-    let size = content.len();
+
     let http_metadata = mime_guess::from_path(key)
         .first_raw()
         .map_or(json!({}), |kind| json!({ "contentType": kind }));
@@ -81,11 +85,22 @@ pub(super) fn put(container: &Container<'_>, key: &str, mut content: Vec<u8>) ->
     })
     .to_string();
 
-    content.extend(entry.as_bytes());
+    let content = Content::of_file(file, size, entry.clone().into());
     container.put(&format!("{key_hash}.{version}.{size}"), content)?;
     let key = key.to_owned();
     let value = STANDARD.encode(entry);
     container.on_index(StoreOperation::Set { key, value }).map(drop)
+}
+
+fn md5_of(file: &File, len: u64) -> io::Result<String> {
+    let mut reader = BufReader::new(file.take(len));
+    let mut md5 = Md5::new();
+    while let piece @ [_, ..] = reader.fill_buf()? {
+        let len = piece.len();
+        md5.update(piece);
+        reader.consume(len);
+    }
+    Ok(hex(&md5.finalize()))
 }
 
 pub(super) fn get(

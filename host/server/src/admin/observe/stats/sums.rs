@@ -87,6 +87,7 @@ impl Sums {
                     shed: one.shed,
                     rejected: one.rejected.unwrap_or_default(),
                     limited: one.limited.unwrap_or_default(),
+                    unanswered: one.unanswered.unwrap_or_default(),
                     nanos: (one.total_ms * 1e6) as u64,
                     invocations: one.invocations.unwrap_or_default(),
                     loops: one.loops.unwrap_or_default(),
@@ -121,7 +122,9 @@ impl Sums {
                 calls: requests
                     .good
                     .saturating_add(requests.rejected)
-                    .saturating_add(requests.failed),
+                    .saturating_add(requests.failed)
+                    .saturating_add(requests.unanswered),
+                unanswered: requests.unanswered,
                 rejected: requests.rejected,
                 errors: requests.failed,
                 ..Counts::default()
@@ -266,6 +269,7 @@ impl Sum {
             loops: is_statement.then_some(self.counts.loops),
             rejected: Some(self.counts.rejected).filter(|count| *count > 0),
             limited: Some(self.counts.limited).filter(|count| *count > 0),
+            unanswered: Some(self.counts.unanswered).filter(|count| *count > 0),
             example: self.example,
             name,
             target,
@@ -329,12 +333,14 @@ fn requests_sample(requests: &Counts, share: impl Fn(u64) -> u64) -> Option<Requ
     let good = requests
         .calls
         .saturating_sub(requests.errors)
-        .saturating_sub(requests.rejected);
+        .saturating_sub(requests.rejected)
+        .saturating_sub(requests.unanswered);
 
     (requests.calls > 0).then(|| RequestsSample {
         good: share(good),
         rejected: share(requests.rejected),
         failed: share(requests.errors),
+        unanswered: share(requests.unanswered),
         p50_ms,
         p95_ms,
         p99_ms,

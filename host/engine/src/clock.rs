@@ -6,8 +6,8 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use crate::component::preinitialize::actor::WALL_TIME_MAX;
 use wasmtime_wasi::HostMonotonicClock;
-use weft_engine::component::preinitialize::actor::WALL_TIME_MAX;
 use weft_observability::metrics::nanos;
 
 /// A build reads 0, and an initialization reads at most [`WALL_TIME_MAX`]. Their results outlive a host, so each host begins there.
@@ -15,18 +15,19 @@ static OF_HOST: LazyLock<MonotonicClock> = LazyLock::new(|| MonotonicClock::star
 
 /// A clock that runs from a given reading.
 #[derive(Clone, Copy)]
-pub(crate) struct MonotonicClock {
+pub struct MonotonicClock {
     began: Instant,
     start: Duration,
 }
 
 impl MonotonicClock {
     /// The clock of all invocations that are not replays.
-    pub(crate) fn of_host() -> Self {
+    pub fn of_host() -> Self {
         *OF_HOST
     }
 
-    pub(crate) fn starting_at(start: Duration) -> Self {
+    /// A clock that reads `start` now.
+    pub fn starting_at(start: Duration) -> Self {
         Self {
             began: Instant::now(),
             start,

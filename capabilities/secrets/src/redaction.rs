@@ -2,17 +2,18 @@
 //!
 //! Guests split, escape and truncate their output, so the whole value of a secret is not enough to search for.
 
-use weft_secrets::Secret;
+use crate::Secret;
 
 /// A shorter part of a secret is too likely to be ordinary text.
 const PART_LEN_MIN: usize = 8;
 
 /// The forms in which secrets may appear.
 #[derive(Default)]
-pub(crate) struct Redaction(Vec<Secret>);
+pub struct Redaction(Vec<Secret>);
 
 impl Redaction {
-    pub(crate) fn of(secrets: &[Secret]) -> Self {
+    /// Collects the forms of `secrets`.
+    pub fn of(secrets: &[Secret]) -> Self {
         let mut forms = Vec::new();
         for value in secrets.iter().filter_map(Secret::reveal_text) {
             let quoted = serde_json::Value::from(value).to_string();
@@ -30,7 +31,7 @@ impl Redaction {
     }
 
     /// Replaces each form, and each long enough beginning of one, with three stars.
-    pub(crate) fn apply(&self, text: &[u8]) -> Vec<u8> {
+    pub fn apply(&self, text: &[u8]) -> Vec<u8> {
         // Forms can begin alike or overlap, so each is searched for in the original text.
         let mut is_hidden = vec![false; text.len()];
         for form in self.0.iter().map(Secret::reveal) {

@@ -1,0 +1,246 @@
+//! Keeps an actor's calls in its queue while its earlier calls use all processors.
+//!
+//! Guests that compute take turns, so each further one slows down all others, until all of them miss their deadlines. Guests that
+//! wait do not count, and long computations leave room for short calls.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, Notify};
+use tokio::time::{Instant, sleep_until, timeout};
+use weft_observability::metrics::{ShedReason, nanos};
+
+use super::Admission;
+
+/// A guest that has computed for this long without a wait is a long computation.
+const LONG: Duration = Duration::from_millis(100);
+/// The short computations for each thread. The second one is ready when the first one ends.
+const SHORT_PER_THREAD: u32 = 2;
+/// All computations for each thread, which is also how many times longer each of them takes at most.
+const ALL_PER_THREAD: u32 = 4;
+/// That limit on a machine with few threads.
+const ALL_MIN: u32 = 8;
+/// Timers are this late, so a call may make up for that much of the previous call's pause.
+const TIMER_DELAY: Duration = Duration::from_millis(2);
+
+/// The guests of one actor that compute, and its calls that wait for them.
+#[derive(Default)]
+pub(super) struct Processors {
+    /// The threads for such guests, or 0 before the first one.
+    threads: AtomicU32,
+    short: AtomicU32,
+    all: AtomicU32,
+    waiting: AtomicU32,
+    /// The time for which recent guests have computed.
+    cost_ns: AtomicU64,
+    /// When the last waiting call has started. The first waiting call holds the lock, and the others follow in their order.
+    last_start: Mutex<Option<Instant>>,
+    freed: Notify,
+}
+
+impl Processors {
+    fn is_free(&self) -> bool {
+        let (all, threads) = (self.all.load(SeqCst), self.threads.load(Relaxed));
+        all == 0
+            || all < ALL_MIN.max(ALL_PER_THREAD * threads)
+                && self.short.load(SeqCst) < SHORT_PER_THREAD * threads
+    }
+
+    async fn wait(&self) {
+        let mut last_start = self.last_start.lock().await;
+
+        // A call may wait for a server before it computes, so the calls leave the queue no faster than the threads could serve them.
+        let pause = Duration::from_nanos(self.cost_ns.load(Relaxed)) / self.threads.load(Relaxed).max(1);
+        let due = last_start.map_or_else(Instant::now, |last| last + pause);
+        if due > Instant::now() {
+            sleep_until(due).await;
+        }
+        while !self.is_free() {
+            self.freed.notified().await;
+        }
+
+        // The estimate fades, because calls that never compute do not correct it.
+        self.cost_ns.update(Relaxed, Relaxed, |cost| cost - cost / 16);
+        *last_start = Some(due.max(Instant::now() - TIMER_DELAY));
+    }
+}
+
+/// Counts a call as waiting until it is dropped.
+struct Waiting<'a>(&'a Admission);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.processors.waiting.fetch_sub(1, SeqCst);
+        self.0.waiting.fetch_sub(1, SeqCst);
+    }
+}
+
+impl Admission {
+    /// Whether a new call need not [wait for a processor](Self::wait_for_processor). An actor without a queue never makes it wait.
+    #[inline]
+    pub fn has_processor(&self) -> bool {
+        let processors = &self.processors;
+        processors.waiting.load(Relaxed) == 0 && processors.is_free()
+            || self.queue_len() == 0
+            || self.queue_wait().is_zero()
+    }
+
+    /// Waits in the actor's queue until its guests leave a processor free, and for at most `wait_max`.
+    ///
+    /// # Errors
+    /// The reason why the call was shed.
+    pub async fn wait_for_processor(&self, wait_max: Duration) -> Result<(), ShedReason> {
+        let has_room = |waiting: u32| (waiting < self.queue_len()).then(|| waiting + 1);
+        self.waiting
+            .try_update(SeqCst, SeqCst, has_room)
+            .map_err(|_| ShedReason::QueueFull)?;
+        self.processors.waiting.fetch_add(1, SeqCst);
+        let _waiting = Waiting(self);
+
+        let waited = timeout(self.queue_wait().min(wait_max), self.processors.wait()).await;
+        self.is_stalled.store(waited.is_err(), Relaxed);
+        waited.map_err(|_| ShedReason::QueueTimeout)
+    }
+
+    /// Counts a guest that has moved to the `threads` for guests that compute.
+    pub fn count_computing(self: &Arc<Self>, threads: u32) -> Computing {
+        self.processors.threads.store(threads, Relaxed);
+        let mut computing = Computing {
+            admission: self.clone(),
+            streak: None,
+            total: Duration::ZERO,
+        };
+        computing.wake();
+        computing
+    }
+}
+
+/// Tells an actor's admission whether one of its guests needs a processor.
+pub struct Computing {
+    admission: Arc<Admission>,
+    /// The time for which the guest has computed since its last wait, or `None` while it waits.
+    streak: Option<Duration>,
+    total: Duration,
+}
+
+impl Computing {
+    /// Notes that the guest needs a processor.
+    pub fn wake(&mut self) {
+        if self.streak.is_none() {
+            self.streak = Some(Duration::ZERO);
+            self.admission.processors.short.fetch_add(1, SeqCst);
+            self.admission.processors.all.fetch_add(1, SeqCst);
+        }
+    }
+
+    /// Notes a turn that took `time`, and whether the guest `continues` to compute.
+    pub fn end_turn(&mut self, time: Duration, continues: bool) {
+        let Some(before) = self.streak else { return };
+        self.total += time;
+        self.streak = continues.then_some(before + time);
+
+        let processors = &self.admission.processors;
+        let stops_being_short = before < LONG && self.streak.is_none_or(|streak| streak >= LONG);
+        if stops_being_short || !continues {
+            processors.short.fetch_sub(stops_being_short.into(), SeqCst);
+            processors.all.fetch_sub((!continues).into(), SeqCst);
+            processors.freed.notify_one();
+        }
+    }
+}
+
+impl Drop for Computing {
+    fn drop(&mut self) {
+        self.end_turn(Duration::ZERO, false);
+
+        let own = nanos(self.total.min(LONG));
+        let cost = &self.admission.processors.cost_ns;
+        cost.update(Relaxed, Relaxed, |cost| cost - cost / 8 + own / 8);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weft_compose::Limits;
+
+    use super::*;
+    use crate::admission::PoolSlots;
+
+    const THREADS: u32 = 2;
+    const TURN: Duration = Duration::from_millis(1);
+
+    fn admission(queue_len: u32) -> Arc<Admission> {
+        let limits = Limits {
+            queue_len,
+            ..Limits::default()
+        };
+        Admission::new(
+            &limits,
+            &"default/shop".parse().unwrap(),
+            PoolSlots::of_pool(1_000),
+        )
+    }
+
+    fn guests(admission: &Arc<Admission>, count: u32, time: Duration, continues: bool) -> Vec<Computing> {
+        let mut all = Vec::from_iter((0..count).map(|_| admission.count_computing(THREADS)));
+        all.iter_mut().for_each(|guest| guest.end_turn(time, continues));
+        all
+    }
+
+    #[test]
+    fn only_guests_that_compute_use_up_the_processors() {
+        for (count, time, continues, has_processor) in [
+            (3, TURN, true, true),
+            (4, TURN, true, false),
+            (500, TURN, false, true),
+            (7, LONG, true, true),
+            (8, LONG, true, false),
+        ] {
+            let admission = admission(10);
+            let running = guests(&admission, count, time, continues);
+            assert_eq!(
+                admission.has_processor(),
+                has_processor,
+                "{count} guests after {time:?}"
+            );
+
+            drop(running);
+            assert!(admission.has_processor());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn call_waits_in_the_queue_and_is_shed_by_its_limits() {
+        let admission = admission(1);
+        let mut running = guests(&admission, 4, TURN, true);
+        let wait = || admission.wait_for_processor(Duration::MAX);
+        assert_eq!(
+            tokio::join!(wait(), wait()),
+            (Err(ShedReason::QueueTimeout), Err(ShedReason::QueueFull))
+        );
+        assert!(admission.is_full());
+
+        let end_one = async {
+            assert_eq!(admission.waiting(), 1);
+            running.pop();
+        };
+        assert_eq!(tokio::join!(wait(), end_one).0, Ok(()));
+        assert_eq!(admission.waiting(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn queue_does_not_empty_at_once_when_calls_wait_before_they_compute() {
+        let admission = admission(1_000);
+        drop(guests(&admission, 50, LONG, false));
+
+        let waits = (0..100).map(|_| admission.wait_for_processor(LONG));
+        let started = futures::future::join_all(waits)
+            .await
+            .into_iter()
+            .flatten()
+            .count();
+        assert!((2..=5).contains(&started), "{started}");
+    }
+}
