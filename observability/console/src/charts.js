@@ -70,7 +70,12 @@ export function requestCharts(history, events) {
     const all = requests ? requests.good + requests.rejected + requests.failed + (requests.unanswered ?? 0) : 0;
     return requests && all ? goodPercent(requests.good, all) : null;
   });
-  const { good = 0, rejected = 0, failed = 0, unanswered = 0 } = shown.findLast(({ requests }) => requests)?.requests ?? {};
+  const {
+    good = 0,
+    rejected = 0,
+    failed = 0,
+    unanswered = 0,
+  } = shown.findLast(({ requests }) => requests)?.requests ?? {};
   const tone = successTone(good, failed, good + rejected + failed + unanswered);
   const results = [
     { label: "good", tone: "good", values: rateOf("good") },

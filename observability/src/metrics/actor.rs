@@ -59,6 +59,8 @@ pub struct ActorMetrics {
     requests: [Counter; 3],
     /// The requests that were rejected, which count as successful in `requests`.
     client_errors: Counter,
+    /// Requests that `requests` counts as good, and whose responses have failed later.
+    failed_responses: Counter,
     last_error: LastError,
     shed: [Counter; ShedReason::ALL.len()],
     calls: [[Counter; Outcome::ALL.len()]; CallPath::ALL.len()],
@@ -126,6 +128,7 @@ impl ActorMetrics {
             results: Default::default(),
             requests: Default::default(),
             client_errors: Counter::default(),
+            failed_responses: Counter::default(),
             last_error: Default::default(),
             shed: Default::default(),
             calls: Default::default(),
@@ -249,6 +252,7 @@ impl ActorMetrics {
 
     /// Counts an error of the route with this host name and path, for a response that was recorded with a good status.
     pub fn count_failed_response(&self, route: [&str; 2]) {
+        self.failed_responses.add(1);
         self.measures()
             .routes
             .of(route, self.names())

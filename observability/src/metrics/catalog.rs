@@ -59,10 +59,13 @@ catalog! {
             "Requests that an endpoint has answered with a 4xx status. `weft.http.endpoint.duration` counts them as `ok`.";
         HTTP_RESULTS: Counter, count("{request}"), "weft.http.results", [WEFT_ACTOR, WEFT_OUTCOME],
             "Requests for the routes of an actor: `failed` for a status of 500 or higher and for a client that has left after 5 s, \
-             `unanswered` for a client that has left sooner or has broken its body off, and otherwise `ok`. These series exist as soon as the actor is deployed.";
+             `unanswered` for a client that has left sooner or has broken its body off, and otherwise `ok`. `ok` and `failed` exist as soon as the actor is deployed.";
         HTTP_CLIENT_ERRORS: Counter, count("{request}"), "weft.http.client_errors", [WEFT_ACTOR],
             "Requests for the routes of an actor that were rejected with a 4xx status, by the actor or by its route. \
              `weft.http.results` counts them as `ok`. The series exists as soon as the actor has been called.";
+        HTTP_FAILED_RESPONSES: Counter, count("{request}"), "weft.http.failed_responses", [WEFT_ACTOR],
+            "Requests for the routes of an actor that have failed although their status was good, on the host that runs the actor. \
+             `weft.http.results` has counted them as `ok`. The series exists as soon as the actor has been called.";
         HTTP_ACTIVE_REQUESTS: UpDownCounter, count("{request}"), "http.server.active_requests", [],
             "Requests in progress.";
         HTTP_REQUESTS_REJECTED: Counter, count("{request}"), "weft.http.requests.rejected", [WEFT_REASON],

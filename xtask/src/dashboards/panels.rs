@@ -138,6 +138,10 @@ fn shares_of_requests() -> (String, String, String) {
     );
 
     let failed = or_zero(r#"weft_http_results_total{ACTORS, weft_outcome="failed"}"#);
+    let failed = format!(
+        "({failed} + {})",
+        or_zero("weft_http_failed_responses_total{ACTORS}")
+    );
     let unanswered = or_zero(r#"weft_http_results_total{ACTORS, weft_outcome="unanswered"}"#);
     let rejected = or_zero("weft_http_client_errors_total{ACTORS}");
     (

@@ -150,7 +150,7 @@ class Span implements SpanData {
 class InvocationSpan extends Span {
   #sent(): this {
     if (!isOff()) sendSpan({ ...this, id: outerContext().spanId, ended: this.start });
-    [this.attributes, this.events, this.links] = [{}, undefined, undefined];
+    [this.attributes, this.events, this.links, this.error, this.isOk] = [{}, undefined, undefined, undefined, false];
     return this;
   }
 
@@ -172,6 +172,10 @@ class InvocationSpan extends Span {
 
   addLink(link: Link): this {
     return super.addLink(link).#sent();
+  }
+
+  setStatus(status: { code: number; message?: string }): this {
+    return super.setStatus(status).#sent();
   }
 
   end(): void {}

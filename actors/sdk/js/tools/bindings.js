@@ -110,6 +110,16 @@ const withExactIntegers = (code) =>
     .replace(/\bret = \$import_.*;$/gm, '$& if (typeof ret === "bigint") ret = $$signed(ret);');
 
 /**
+ * Frees the strings and the lists that are arguments of an import. The generated code keeps them, so a stream would use up the memory.
+ * @type {(code: string) => string}
+ */
+const withFreedArguments = (code) =>
+  code.replace(/^ *(?:ret = )?\$import_[\w$]+\(.*\);/gm, (call) => {
+    const lists = Array.from(call.matchAll(/\bptr(\d+), len\1\b/g), ([, number]) => number);
+    return call + lists.map((number) => ` if (len${number} > 0) $dealloc(ptr${number});`).join("");
+  });
+
+/**
  * Passes the arguments for other actors, and the results for them, through runtime/values.ts.
  * @type {(code: string, signatures: import("./signatures.js").Signatures) => string}
  */
@@ -138,7 +148,7 @@ export function corrected(
   const beforeImport = `$weft.sendStarted?.();${hasSpans ? " if (!$weft.tracing?.isChosen) $weft.tracing?.tell();" : ""}`;
   const natives = bindings.match(/^let \[(.*)\] = \$bindings;/m)?.[1].split(", ") ?? [];
   const exports = [...bindings.matchAll(/^async function (export_[\w$]+)\(/gm)].map(([, name]) => name);
-  const code = withChecks(withExactIntegers(bindings), signatures)
+  const code = withChecks(withFreedArguments(withExactIntegers(bindings)), signatures)
     // These calls allocate their arguments even if nothing is logged.
     .replace(/^\s*_debugLog\('\s?\[Instruction::[^]*?\);$/gm, "")
     // No call of the host may overtake a query that was started before it.

@@ -28,6 +28,17 @@ const statementsOf = (code) =>
   });
 
 /**
+ * Corrects esbuild's helper for async generators. After `return()`, it would end a `finally` block at its first `await`.
+ * @type {(code: string) => string}
+ */
+function withAwaitInFinally(code) {
+  const corrected = code.replace('isAwait ? resume(k === "return" ?', 'isAwait ? resume(k === "return" && v[1] ?');
+  if (corrected === code && code.includes("var __asyncGenerator ="))
+    throw new BuildError("this version of esbuild converts async generators in an unknown way: delete .weft-sdk");
+  return corrected;
+}
+
+/**
  * `after` returns the code to add behind a statement. It is called from `BEGIN` on.
  * @type {(script: Script, after: (index: number, text: string) => string, convertsAwait: boolean) => Script}
  */
@@ -62,7 +73,7 @@ function wrapped(script, after, convertsAwait) {
     '(0, eval)("($1 {})"\n)',
   );
   const converted = transformSync(withNatives, { supported: WITHOUT_AWAIT, sourcemap: true, sourcesContent: false });
-  return { ...script, code: converted.code + rest, map: script.map.after(converted.map) };
+  return { ...script, code: withAwaitInFinally(converted.code) + rest, map: script.map.after(converted.map) };
 }
 
 /** @type {(code: string) => string} */

@@ -63,6 +63,28 @@ def _logging(logging: Any) -> None:
     logging.StreamHandler.emit = emit
 
 
+def _starlette_responses(responses: Any) -> None:
+    """Runs the background tasks of a stream whose client has left, as under uvicorn."""
+    from weft_sdk._loop import has_client_left
+
+    anyio, asyncio = importlib.import_module("anyio"), importlib.import_module("asyncio")
+    original = responses.StreamingResponse.stream_response
+
+    async def stream_response(response: Any, send: Any) -> None:
+        try:
+            await original(response, send)
+        except (BrokenPipeError, asyncio.CancelledError) as error:
+            if response.background and (isinstance(error, BrokenPipeError) or has_client_left()):
+                with anyio.CancelScope(shield=True):
+                    # The tasks often use what the generator's `finally` has left.
+                    if close := getattr(response.body_iterator, "aclose", None):
+                        await close()
+                    await response.background()
+            raise
+
+    responses.StreamingResponse.stream_response = stream_response
+
+
 def _socket(socket: Any) -> None:
     def look_up(*_: object, **options: object) -> None:
         raise socket.gaierror(
@@ -287,6 +309,7 @@ _EXPECTED = {
     "httpx": ("_client.HTTPTransport _client.AsyncHTTPTransport", "its requests fail"),
     "requests.adapters": ("HTTPAdapter.send", "its requests fail"),
     "sqlalchemy.util.concurrency": ("greenlet_spawn", "its async API fails"),
+    "starlette.responses": ("StreamingResponse.stream_response", "a stopped stream loses its background tasks"),
     "starlette.routing": ("Route.handle Mount.handle", _WITHOUT_ROUTES),
 }
 
@@ -339,6 +362,7 @@ def install(site_packages: str) -> None:
             "requests.adapters": _requests,
             "socket": _socket,
             "sqlalchemy.util.concurrency": _sqlalchemy_concurrency,
+            "starlette.responses": _starlette_responses,
             "starlette.routing": routes.starlette,
             "tempfile": _tempfile,
             "urllib.request": _urllib,

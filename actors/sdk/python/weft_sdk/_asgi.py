@@ -5,14 +5,14 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from ._loop import EarlierWork, departure, finish_work, ready, run
+from ._loop import EarlierWork, departure, finish_work, has_client_left, ready, run
 from ._server import Writer
 from ._wsgi import client_of, server_of
 from .http import Request
 
 Message = dict[str, Any]
 _VERSIONS = {"version": "3.0", "spec_version": "2.4"}
-# An app whose client has left its stream is cancelled after this time, so that `finally` runs before the host ends the invocation.
+# A stream that has not noticed the departure of its client after this time is cancelled, so that its `finally` runs.
 _CANCEL_AFTER_S = 1
 
 
@@ -66,7 +66,7 @@ class _Client:
 
         if self._writer.is_open:
             await asyncio.sleep(_CANCEL_AFTER_S)
-            if self._app:
+            if self._app and not self._writer.has_failed:
                 self._app.cancel()
 
     def watch(self) -> None:
@@ -79,10 +79,10 @@ class _Client:
             self._watch.cancel()
 
     async def until_done(self) -> None:
-        """Returns when the response has ended or the client has left. Starlette's `is_disconnected` allows no wait at all."""
+        """Returns when the response has ended or the client has left."""
+        # Starlette's `is_disconnected` allows no wait at all.
         if not self._is_done.is_set():
-            with departure() as pollable:
-                self.has_left = pollable.ready()
+            self.has_left = has_client_left()
         if not self.has_left:
             self.watch()
             await self._is_done.wait()

@@ -112,6 +112,11 @@ def departure() -> Any:
     return _clock.subscribe_duration(_UNTIL_DEPARTURE_NS)
 
 
+def has_client_left() -> bool:
+    with departure() as pollable:
+        return bool(pollable.ready())
+
+
 def _is_of_sleep(timer: Any) -> bool:
     return timer._callback is vars(asyncio.futures)["_set_result_unless_cancelled"]
 

@@ -134,6 +134,7 @@ class Span(trace.Span):
             self._error = None
         elif code is trace.StatusCode.ERROR:
             self._error = getattr(status, "description", description) or ""
+        self._changed()
 
     def record_exception(
         self, exception: BaseException, attributes: Any = None, timestamp: int | None = None, escaped: bool = False
@@ -169,6 +170,7 @@ class Span(trace.Span):
         if not self._parent:
             self._send(_Host.call(host.outer_span_context).span_id, None)
             self._attributes, self._events, self._links = {}, [], []
+            self._error, self._is_ok = None, False
 
     def _send(self, span_id: str, end: int | None) -> None:
         status = host.Status_Unset() if self._error is None else host.Status_Error(plain(self._error))

@@ -22,6 +22,7 @@ mod rust_libraries;
 mod sdk;
 mod sqlalchemy;
 mod start_up;
+mod streams;
 mod telemetry;
 mod test;
 mod tutorial;

@@ -96,8 +96,9 @@ impl ActorMetrics {
         shown.map(point).collect()
     }
 
-    fn client_error_points(&self) -> Vec<Point> {
-        let count = self.client_errors.value();
+    /// The point of a counter that exists as soon as the actor has been called.
+    fn points_once_called(&self, counter: &Counter) -> Vec<Point> {
+        let count = counter.value();
         let is_shown = self.name.is_some() && self.own().is_some() || count > 0;
         Vec::from_iter(is_shown.then(|| self.point(Vec::new(), PointValue::Number(count))))
     }
@@ -263,9 +264,19 @@ pub(in crate::metrics) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> 
             actor.result_points(CallResult::ALL.map(CallResult::as_str), &actor.results)
         }),
         family(&HTTP_RESULTS, &|actor| {
-            actor.result_points(["ok", "failed", "unanswered"], &actor.requests)
+            let mut points = actor.result_points(["ok", "failed", "unanswered"], &actor.requests);
+            // An actor that nobody has called keeps its number of series low.
+            if actor.points_once_called(&actor.requests[2]).is_empty() {
+                points.truncate(2);
+            }
+            points
         }),
-        family(&HTTP_CLIENT_ERRORS, &ActorMetrics::client_error_points),
+        family(&HTTP_CLIENT_ERRORS, &|actor| {
+            actor.points_once_called(&actor.client_errors)
+        }),
+        family(&HTTP_FAILED_RESPONSES, &|actor| {
+            actor.points_once_called(&actor.failed_responses)
+        }),
         family(&CALL_ERRORS, &ActorMetrics::call_error_points),
         family(&INVOCATION_CPU_TIME, &|actor| {
             actor.measured(|own| &own.cpu_time, vec![])

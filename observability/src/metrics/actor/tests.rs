@@ -182,8 +182,8 @@ fn actors_over_the_limit_have_own_counters_and_shared_histograms() {
         text.lines()
             .filter(|line| line.contains(&format!("\"{beyond}\"")))
             .count(),
-        // `weft.http.results` adds the last three series.
-        Outcome::ALL.len() + CallResult::ALL.len() + 3
+        // `weft.http.results` adds the last two series.
+        Outcome::ALL.len() + CallResult::ALL.len() + 2
     );
 
     // Dropping an actor frees its histograms for the next actor that is called for the first time.

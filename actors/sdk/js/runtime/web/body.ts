@@ -4,7 +4,7 @@ import { defer } from "../wasi/loop.ts";
 import { encodeForm, parseForm } from "./form-data.ts";
 import { type Headers, add } from "./headers.ts";
 import { STATE, viewOf } from "./idl.ts";
-import { isDisturbed, retire, streamFrom, streamOfWhole } from "./streams.ts";
+import { givesPieces, isDisturbed, retire, streamFrom, streamOfWhole } from "./streams.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
 /** A source that can be sent repeatedly. */
@@ -216,8 +216,7 @@ export async function writeAll(source: Source, to: OutgoingBody): Promise<void> 
       const { done, value } = await reader.read();
       if (done) return;
       const piece = pieceOf(value);
-      // The app may fill the same buffer again while the write waits.
-      if (!to.tryWrite(piece)) await to.write(piece.slice());
+      if (!to.tryWrite(piece)) await to.write(givesPieces.has(source) ? piece : piece.slice());
     }
   } catch (error) {
     reader.cancel(error).catch(() => undefined);
@@ -260,10 +259,7 @@ export abstract class Body {
     return new Blob([await take(this)], { type: this.headers.get("content-type") ?? "" });
   }
   async formData(): Promise<FormData> {
-    const bytes = await take(this);
-    const form = parseForm(bytes, this.headers.get("content-type") ?? "");
-    release(bytes);
-    return form;
+    return parseForm(await take(this), this.headers.get("content-type") ?? "");
   }
 }
 

@@ -1,4 +1,5 @@
 // Reads and writes the bodies of forms.
+import { spareCopies } from "./streams.ts";
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -29,7 +30,8 @@ function parameters(header: string): Map<string, string> {
 // Browsers percent-encode line feeds, carriage returns and double quotes in field names and file names.
 const unescaped = (name: string) => name.replace(/%(0A|0D|22)/g, decodeURIComponent);
 
-function append(form: FormData, head: string, content: Uint8Array<ArrayBuffer>): void {
+/** Returns the value that it has appended. */
+function append(form: FormData, head: string, content: Uint8Array<ArrayBuffer>): string | File {
   const header = (name: string) => head.match(new RegExp(`^${name}:(.*)$`, "im"))?.[1].trim();
   const names = parameters(header("content-disposition") ?? "");
   if (!names.has("name")) throw invalid();
@@ -38,12 +40,14 @@ function append(form: FormData, head: string, content: Uint8Array<ArrayBuffer>):
   const type = header("content-type") ?? "text/plain";
   const value = filename === undefined ? decoder.decode(content) : new File([content], unescaped(filename), { type });
   form.append(unescaped(names.get("name")!), value);
+  return value;
 }
 
 function parse(bytes: Uint8Array<ArrayBuffer>, boundary?: string): FormData {
   if (!boundary) throw invalid();
   const [delimiter, blankLine, dashes] = [`\r\n--${boundary}`, "\r\n\r\n", "--"].map((text) => encoder.encode(text));
   const form = new FormData();
+  let main: [File, Uint8Array<ArrayBuffer>] | undefined;
   // The first delimiter needs no line break before it.
   let at = startsWith(bytes, delimiter.subarray(2), 0) ? -2 : find(bytes, delimiter, 0);
   if (at === -1) throw invalid();
@@ -51,11 +55,17 @@ function parse(bytes: Uint8Array<ArrayBuffer>, boundary?: string): FormData {
     const [start, headEnd] = [at, find(bytes, blankLine, at)];
     at = find(bytes, delimiter, start);
     if (headEnd < 0 || at < headEnd + 2) throw invalid();
-    append(form, decoder.decode(bytes.subarray(start, headEnd)), bytes.subarray(headEnd + blankLine.length, at));
+    const content = bytes.subarray(headEnd + blankLine.length, at);
+    const value = append(form, decoder.decode(bytes.subarray(start, headEnd)), content);
+    if (typeof value !== "string" && 2 * content.length > bytes.length) main = [value, content];
   }
+
+  // The buffer of the body becomes the copy that the first read of its main file needs.
+  if (main) spareCopies.set(main[0], (bytes.set(main[1]), bytes.buffer.transfer(main[1].length)));
   return form;
 }
 
+/** Takes over the buffer of `bytes`. */
 export function parseForm(bytes: Uint8Array<ArrayBuffer>, type: string): FormData {
   if (/^\s*multipart\/form-data\s*(;|$)/i.test(type)) return parse(bytes, parameters(type).get("boundary"));
   if (!/^\s*application\/x-www-form-urlencoded\s*(;|$)/i.test(type)) {

@@ -18,10 +18,13 @@ export function retire(stream: ReadableStream): void {
 
 type Bytes = Uint8Array<ArrayBuffer>;
 
+/** The streams whose pieces belong to their reader. Any other source may fill the same buffer again. */
+export const givesPieces = new WeakSet<ReadableStream>();
+
 /** Returns a stream that calls `next` for each read, and takes over the buffer of each piece. `undefined` ends the stream. */
 export function streamFrom(next: () => Promise<Bytes | undefined>, cancel?: () => void): ReadableStream<Bytes> {
   let isCancelled = false;
-  return new ReadableStream({
+  const stream = new ReadableStream({
     type: "bytes",
     async pull(controller) {
       const piece = await next();
@@ -35,6 +38,8 @@ export function streamFrom(next: () => Promise<Bytes | undefined>, cancel?: () =
       cancel?.();
     },
   });
+  givesPieces.add(stream);
+  return stream;
 }
 
 /** Returns a stream of one piece, which `load` returns at the first read. */
@@ -48,12 +53,16 @@ export function streamOfWhole(load: () => Bytes | Promise<Bytes>): ReadableStrea
   });
 }
 
-/** A blob is read in pieces of this length, so that its stream needs no second copy of it. */
-const PIECE_LEN_MAX = 1 << 20;
+/** The bytes of some blobs, for their next read. The collector would free a large buffer too late for another one to take its place. */
+export const spareCopies = new WeakMap<Blob, ArrayBuffer>();
+
+const { arrayBuffer } = Blob.prototype;
+define(Blob.prototype, "arrayBuffer", function (this: Blob) {
+  const spare = spareCopies.get(this);
+  spareCopies.delete(this);
+  return spare ? Promise.resolve(spare) : arrayBuffer.call(this);
+});
 
 define(Blob.prototype, "stream", function stream(this: Blob) {
-  let at = 0;
-  return streamFrom(async () =>
-    at < this.size ? new Uint8Array(await this.slice(at, (at += PIECE_LEN_MAX)).arrayBuffer()) : undefined,
-  );
+  return streamOfWhole(async () => new Uint8Array(await this.arrayBuffer()));
 });

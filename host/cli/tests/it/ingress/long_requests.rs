@@ -67,7 +67,7 @@ impl Observer {
 
 async fn requests(weft: &Weft, outcome: &str) -> f64 {
     let series = format!(r#"weft_http_results_total{{weft_outcome="{outcome}",weft_actor="default/a/web""#);
-    weft.metric(&series).await.unwrap()
+    weft.metric(&series).await.unwrap_or_default()
 }
 
 async fn has_failed_call(weft: &Weft) -> bool {
