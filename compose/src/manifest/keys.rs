@@ -219,17 +219,17 @@ pub(crate) static LIMITS: Object = Object {
         optional(
             "timeout",
             "Maximum time from the arrival of a call to its result. For HTTP, the time ends when the response headers \
-             are ready.",
+             are ready, and begins again with each further piece of the request's body.",
             Shape::Duration(range::TIMEOUT),
         ),
         optional(
             "streamTimeout",
-            "Maximum duration of a streamed response after its headers.",
+            "Maximum duration of an upload, and of a streamed response after its headers.",
             Shape::Duration(range::STREAM_TIMEOUT),
         ),
         optional(
             "cpuTime",
-            "Maximum CPU time of one invocation.",
+            "Maximum CPU time of one invocation. It begins again with each piece of an upload or of a streamed response.",
             Shape::Duration(range::CPU_TIME),
         ),
         optional(

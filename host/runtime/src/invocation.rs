@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use weft_capabilities::sql::consistency::Consistency;
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::server_error::ServerError;
-use weft_compose::ActorName;
+use weft_compose::{ActorName, Capability};
 use weft_engine::admission::Permit;
 use weft_engine::cpu::CpuAccount;
 use weft_observability::metrics::{RequestResult, ShedReason};
@@ -461,6 +461,15 @@ impl Invocation {
     /// The links that the guest's calls of `import` currently use.
     pub fn links(&self, import: Import) -> &Links {
         self.target().links.by(self.selected.of(import))
+    }
+
+    /// Whether `links` lead to a provider of another app that does not allow this actor. The invocation remembers such a denial.
+    pub(crate) fn is_denied(&self, links: &Links, capability: Capability) -> bool {
+        let is_denied = links.denies(capability);
+        if is_denied {
+            self.causes.note_denial(&"the use of another app's provider");
+        }
+        is_denied
     }
 
     /// Counts a failure of `callee` that this invocation handles, if both actors are in an app that is being rolled out. The

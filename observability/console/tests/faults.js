@@ -161,7 +161,10 @@ const SCENARIOS = {
     const page = card.page();
     await page.setViewportSize({ width: 1440, height: 900 });
     await card.getByText(/effects on .*shop\/goods/).waitFor();
-    await until("one card is shown", async () => (await page.locator("article.card").count()) === 1);
+    const cards = page.locator("article.card");
+    await until("one card is shown", async () => (await cards.count()) === 1).catch(async () =>
+      assert.fail(`more than one card is shown: ${(await cards.allInnerTexts()).join("\n---\n")}`),
+    );
     await page.getByRole("heading", { name: "us 2 hosts down" }).waitFor();
     const chart = await page.locator("weft-chart").first().boundingBox();
     assert(chart && chart.y + chart.height <= 900, JSON.stringify(chart));

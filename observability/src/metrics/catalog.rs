@@ -45,10 +45,10 @@ catalog! {
     "Requests" {
         HTTP_REQUEST_DURATION: Histogram, SECONDS, "http.server.request.duration",
             [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_RESPONSE_STATUS_CODE, URL_SCHEME, HTTP_ROUTE, ERROR_TYPE],
-            "Time from receiving the request headers to sending the response headers. Nonstandard methods are \
+            "Time from receiving the request headers, or the last piece of an upload, to sending the response headers. Nonstandard methods are \
              reported as `_OTHER`. A request whose client has given up has no status, and its `error.type` is `cancelled`.";
         HTTP_ROUTE_DURATION: Histogram, SECONDS, "weft.http.route.duration", [WEFT_ACTOR, HTTP_ROUTE, WEFT_OUTCOME],
-            "Time from the request headers to the response headers, by route. The outcome is `failed` for a status of \
+            "Time from the request headers, or the last piece of an upload, to the response headers, by route. The outcome is `failed` for a status of \
              500 or higher and for a client that has left after 5 s, and otherwise `ok`.";
         HTTP_ENDPOINT_DURATION: Histogram, SECONDS, "weft.http.endpoint.duration",
             [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_ROUTE, WEFT_OUTCOME],

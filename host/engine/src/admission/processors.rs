@@ -22,6 +22,8 @@ const SHORT_PER_THREAD: u32 = 2;
 const ALL_PER_THREAD: u32 = 4;
 /// That limit on a machine with few threads.
 const ALL_MIN: u32 = 8;
+/// The value of [`Processors::continued`] if all recent guests have needed more than one turn.
+const CONTINUED_MAX: u32 = 256;
 /// Timers are this late, so a call may make up for that much of the previous call's pause.
 const TIMER_DELAY: Duration = Duration::from_millis(2);
 
@@ -33,6 +35,8 @@ pub(super) struct Processors {
     short: AtomicU32,
     all: AtomicU32,
     waiting: AtomicU32,
+    /// The share of recent first turns after which their guests went on computing.
+    continued: AtomicU32,
     /// The time for which recent guests have computed.
     cost_ns: AtomicU64,
     /// When the last waiting call has started. The first waiting call holds the lock, and the others follow in their order.
@@ -46,6 +50,17 @@ impl Processors {
         all == 0
             || all < ALL_MIN.max(ALL_PER_THREAD * threads)
                 && self.short.load(SeqCst) < SHORT_PER_THREAD * threads
+    }
+
+    /// Whether a guest that has just woken is likely to need more than one turn.
+    fn expects_computation(&self) -> bool {
+        self.continued.load(Relaxed) > CONTINUED_MAX / 4
+    }
+
+    fn note_first_turn(&self, continues: bool) {
+        let own = if continues { CONTINUED_MAX } else { 0 };
+        self.continued
+            .update(Relaxed, Relaxed, |share| (3 * share + own) / 4);
     }
 
     async fn wait(&self) {
@@ -110,6 +125,7 @@ impl Admission {
         let mut computing = Computing {
             admission: self.clone(),
             streak: None,
+            is_counted: false,
             total: Duration::ZERO,
         };
         computing.wake();
@@ -120,32 +136,55 @@ impl Admission {
 /// Tells an actor's admission whether one of its guests needs a processor.
 pub struct Computing {
     admission: Arc<Admission>,
-    /// The time for which the guest has computed since its last wait, or `None` while it waits.
+    /// The processor time since the guest's last wait, if it has needed more than one turn.
     streak: Option<Duration>,
+    is_counted: bool,
+    /// The processor time of all such streaks.
     total: Duration,
 }
 
 impl Computing {
-    /// Notes that the guest needs a processor.
+    /// Notes that the guest needs a processor. An actor whose guests wait again at once keeps its concurrency, however many are ready.
     pub fn wake(&mut self) {
+        if self.admission.processors.expects_computation() {
+            self.count();
+        }
+    }
+
+    /// Notes a turn that took the processor `time`, and whether the guest `continues` to compute.
+    pub fn end_turn(&mut self, time: Duration, continues: bool) {
         if self.streak.is_none() {
-            self.streak = Some(Duration::ZERO);
+            self.admission.processors.note_first_turn(continues);
+        }
+        if continues || self.streak.is_some() {
+            self.total += time;
+        }
+        if !continues {
+            return self.release();
+        }
+
+        self.count();
+        let before = self.streak.unwrap_or_default();
+        self.streak = Some(before + time);
+        if before < LONG && before + time >= LONG {
+            self.admission.processors.short.fetch_sub(1, SeqCst);
+            self.admission.processors.freed.notify_one();
+        }
+    }
+
+    fn count(&mut self) {
+        if !std::mem::replace(&mut self.is_counted, true) {
             self.admission.processors.short.fetch_add(1, SeqCst);
             self.admission.processors.all.fetch_add(1, SeqCst);
         }
     }
 
-    /// Notes a turn that took `time`, and whether the guest `continues` to compute.
-    pub fn end_turn(&mut self, time: Duration, continues: bool) {
-        let Some(before) = self.streak else { return };
-        self.total += time;
-        self.streak = continues.then_some(before + time);
-
-        let processors = &self.admission.processors;
-        let stops_being_short = before < LONG && self.streak.is_none_or(|streak| streak >= LONG);
-        if stops_being_short || !continues {
-            processors.short.fetch_sub(stops_being_short.into(), SeqCst);
-            processors.all.fetch_sub((!continues).into(), SeqCst);
+    fn release(&mut self) {
+        let is_short = self.streak.take().is_none_or(|streak| streak < LONG);
+        if std::mem::take(&mut self.is_counted) {
+            let processors = &self.admission.processors;
+            processors.short.fetch_sub(is_short.into(), SeqCst);
+            processors.all.fetch_sub(1, SeqCst);
             processors.freed.notify_one();
         }
     }
@@ -153,7 +192,7 @@ impl Computing {
 
 impl Drop for Computing {
     fn drop(&mut self) {
-        self.end_turn(Duration::ZERO, false);
+        self.release();
 
         let own = nanos(self.total.min(LONG));
         let cost = &self.admission.processors.cost_ns;
@@ -211,6 +250,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn guests_that_are_ready_count_only_if_the_recent_ones_went_on_computing() {
+        for (continues, has_processor) in [(false, true), (true, false)] {
+            let admission = admission(10);
+            drop(guests(&admission, 10, TURN, continues));
+
+            let _ready = Vec::from_iter((0..500).map(|_| admission.count_computing(THREADS)));
+            assert_eq!(admission.has_processor(), has_processor);
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn call_waits_in_the_queue_and_is_shed_by_its_limits() {
         let admission = admission(1);
@@ -233,7 +283,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn queue_does_not_empty_at_once_when_calls_wait_before_they_compute() {
         let admission = admission(1_000);
-        drop(guests(&admission, 50, LONG, false));
+        drop(guests(&admission, 50, LONG, true));
 
         let waits = (0..100).map(|_| admission.wait_for_processor(LONG));
         let started = futures::future::join_all(waits)

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
 
 use parking_lot::Mutex;
 use weft_engine::admission::Computing;
 use weft_engine::cpu::COMPUTED_LONG;
+use weft_os::clock::thread_cpu_time;
 
 use super::GuestFuture;
 
@@ -198,11 +198,14 @@ impl<O> Future for InTurn<O> {
             return Poll::Pending;
         }
 
-        let (_turn, began) = (Turn(&this.turns), Instant::now());
+        let (_turn, began) = (Turn(&this.turns), thread_cpu_time());
         COMPUTED_LONG.set(false);
         let polled = this.guest.as_mut().poll(cx);
         if let Some(computing) = &mut this.computing {
-            computing.end_turn(began.elapsed(), polled.is_pending() && COMPUTED_LONG.get());
+            computing.end_turn(
+                thread_cpu_time().saturating_sub(began),
+                polled.is_pending() && COMPUTED_LONG.get(),
+            );
         }
         polled
     }

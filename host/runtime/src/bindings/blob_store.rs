@@ -123,7 +123,7 @@ fn named(call: &Invocation, name: &str) -> Result<ContainerRef, BlobError> {
 fn linked(call: &Invocation, link: NameIndex, name: &str) -> Result<ContainerRef, BlobError> {
     let links = call.target().links.by(link);
     let Some(link) = &links.blob_store else {
-        if links.denies(Capability::BlobStore) {
+        if call.is_denied(links, Capability::BlobStore) {
             return Err(BlobError::AccessDenied);
         }
         return Err(BlobError::Unavailable(

@@ -256,7 +256,7 @@ fn open(
 fn named(call: &Invocation, link: NameIndex, name: &str) -> Result<BucketRef, KeyValueError> {
     match &call.target().links {
         table if table.has_labels => by_label(call, name),
-        table => bucket_of(table.by(link), name),
+        table => bucket_of(call, table.by(link), name),
     }
 }
 
@@ -265,12 +265,12 @@ pub(super) fn by_label(call: &Invocation, label: &str) -> Result<BucketRef, KeyV
     let links = spin::labelled(call, "spin:key-value", label, |links| {
         (links.key_value.is_some() || links.unopened(Capability::KeyValue).is_some()).then_some(links)
     });
-    bucket_of(links.ok_or(KeyValueError::AccessDenied)?, label)
+    bucket_of(call, links.ok_or(KeyValueError::AccessDenied)?, label)
 }
 
-fn bucket_of(links: &Links, name: &str) -> Result<BucketRef, KeyValueError> {
+fn bucket_of(call: &Invocation, links: &Links, name: &str) -> Result<BucketRef, KeyValueError> {
     let Some(link) = &links.key_value else {
-        return Err(if links.denies(Capability::KeyValue) {
+        return Err(if call.is_denied(links, Capability::KeyValue) {
             KeyValueError::AccessDenied
         } else {
             links

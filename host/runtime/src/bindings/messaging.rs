@@ -180,7 +180,7 @@ where
         .run(async {
             super::operation::inject::<MessagingError>(call, operation).await?;
             let link = links.messaging.as_ref().ok_or_else(|| {
-                if links.denies(Capability::Messaging) {
+                if call.is_denied(links, Capability::Messaging) {
                     SendError::Denied
                 } else if let Some(reason) = links.unopened(Capability::Messaging) {
                     SendError::Backend(MessagingError::Unavailable(reason))

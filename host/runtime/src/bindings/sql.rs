@@ -139,7 +139,7 @@ pub(super) fn database(call: &Invocation, import: Import) -> Result<Arc<dyn Sql>
     let links = call.links(import);
     let database = links.sql.as_ref().map(|link| link.database.clone());
     database.ok_or_else(|| {
-        if links.denies(Capability::Sql) {
+        if call.is_denied(links, Capability::Sql) {
             SqlError::Denied {
                 what: "access to another app's database without an entry in its `allowFrom`".to_owned(),
             }

@@ -68,13 +68,13 @@ pub(crate) struct Up {
     /// Maximum time that an invocation waits in the queue.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().queue_wait), value_parser = duration, hide_short_help = true)]
     queue_wait: Duration,
-    /// Time limit from the arrival of a request until the response headers are sent.
+    /// Time limit from the arrival of a request, or of the last piece of its body, until the response headers are sent.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().timeout), value_parser = duration)]
     timeout: Duration,
-    /// Time limit for sending the response body, after the headers.
+    /// Time limit for an upload, and for sending the response body after the headers.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().stream_timeout), value_parser = duration, hide_short_help = true)]
     stream_timeout: Duration,
-    /// Maximum processor time of an invocation.
+    /// Maximum processor time of an invocation, or between two pieces of its bodies.
     #[arg(long, value_name = "DURATION", default_value = duration_text(Limits::default().cpu_time), value_parser = duration, hide_short_help = true)]
     cpu_time: Duration,
     /// Maximum memory of an invocation.

@@ -112,8 +112,8 @@ mod slow {
                     .body(empty())
                     .unwrap();
                 let mut response = client.clone().send_request(quiet).await.unwrap();
-                assert_eq!(response.status(), 200);
-                response.frame().await.unwrap().unwrap();
+                let first = response.frame().await.unwrap().unwrap();
+                assert_eq!(response.status(), 200, "{first:?}");
                 response
             });
             held.extend(futures::future::join_all(opened).await);

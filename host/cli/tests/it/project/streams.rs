@@ -56,7 +56,10 @@ mod languages {
         }
 
         // This is more than the actor's memory.
-        assert_eq!(weft.send("PUT", "/upload", vec![0; 300_000_000]).await.text(), "300000000");
+        assert_eq!(
+            weft.send("PUT", "/upload", vec![0; 300_000_000]).await.text(),
+            "300000000"
+        );
 
         stop_stream(&weft, "/stream").await;
         weft.wait_for_log("the usage is stored").await;

@@ -369,10 +369,11 @@ mod slow {
 
         let host = &lattice.hosts[0];
         assert_eq!(only_problem(host, "server").await["object"], server);
-        for list in ["routes", "actors", "servers"] {
+        // The actor has no verdict on the two requests whose clients left early. Their handlers also wait in vain for the server.
+        for (list, calls, errors) in [("routes", 6, 4), ("actors", 4, 4), ("servers", 6, 6)] {
             eventually(list, async || {
                 when(host.api("/v1/stats")[list][0].take(), |row| {
-                    row["calls"] == 6 && row["errors"] == 4
+                    row["calls"] == calls && row["errors"] == errors
                 })
             })
             .await;

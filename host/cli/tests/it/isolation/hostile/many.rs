@@ -73,8 +73,13 @@ mod slow {
         let arena = Arena::open().await;
         let attack = async {
             let replies = join_all((0..CROWD).map(|_| arena.weft.get("/hostile/loop"))).await;
-            for reply in replies {
-                let (status, code) = reply.problem();
+
+            // The calls that find no free processor are shed from the actor's queue.
+            let mut started = Vec::from_iter(replies.iter().map(|reply| reply.problem()));
+            started.retain(|problem| *problem != ended(503, "overloaded"));
+            assert!(!started.is_empty());
+
+            for (status, code) in started {
                 // On a slow machine the deadline may come before the limit on processor time.
                 assert!(
                     (status, code.as_str()) == (500, "cpu") || code == "deadline",
