@@ -435,7 +435,7 @@ mod tests {
             "# HELP target_info Target metadata\n\
              # TYPE target_info gauge\n\
              target_info{service_name=\"weft\"} 1\n",
-            "# HELP http_server_request_duration_seconds Time from receiving the request headers to sending the \
+            "# HELP http_server_request_duration_seconds Time from receiving the request headers, or the last piece of an upload, to sending the \
              response headers. Nonstandard methods are reported as `_OTHER`. A request whose client has given up has no status, \
              and its `error.type` is `cancelled`.\n\
              # TYPE http_server_request_duration_seconds histogram\n",

@@ -39,3 +39,4 @@ echo "$orders, limits: { concurrency: 1, queue: 1 } } }" >small.yaml
 echo 'version: with-discounts' >missing-column.yaml
 with_front 'rateLimit: { requests: 5, per: 1m }' >rate-limit.yaml
 with_front "jwt: { issuer: shop, audience: shop, jwks: 'http://127.0.0.1:$port/keys' }" >locked.yaml
+with_front 'jwt: none' >unlocked.yaml

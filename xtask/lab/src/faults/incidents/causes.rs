@@ -119,7 +119,7 @@ pub(super) const INCIDENTS: [Incident; 22] = [
         says: "status 401",
         alert: "WeftReleaseRejecting",
         begin: |stage| stage.shop.deploy("locked.yaml"),
-        end: DEPLOY_FIRST,
+        end: |stage| stage.shop.deploy("unlocked.yaml"),
         ..OUTAGE
     },
     Incident {

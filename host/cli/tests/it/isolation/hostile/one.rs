@@ -111,7 +111,9 @@ async fn guest_that_reads_a_body_byte_by_byte_slows_no_other_actor() {
         .weft
         .try_send("POST", "/hostile/byte-by-byte", vec![0; 64 << 20]);
     if let Some(reply) = arena.beside(large).await {
-        assert_eq!(reply.problem(), ended(500, "cpu"));
+        // Each piece renews the processor time, so the limit on the whole upload may come first.
+        let limits = [ended(500, "cpu"), ended(504, "deadline")];
+        assert!(limits.contains(&reply.problem()), "{}", reply.text());
     }
     arena.assert_peak_is_bounded();
 }
