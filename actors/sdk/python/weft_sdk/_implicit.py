@@ -11,7 +11,8 @@ from .errors import StoreError
 
 # The text of a statement does not show whether its functions write, but the locks of its transaction do.
 _CHANGED = """SELECT 1 FROM pg_locks LEFT JOIN pg_class ON pg_class.oid = relation
-    WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode NOT IN ('AccessShareLock', 'RowShareLock')
+    WHERE pid = pg_backend_pid() AND locktype = 'relation'
+    AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'SIReadLock')
     AND coalesce(relkind NOT IN ('i', 'I', 'S', 't') AND relname !~ '^weft_jobs', true)"""
 
 

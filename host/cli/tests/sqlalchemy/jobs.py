@@ -23,7 +23,7 @@ class Later:
 def app(request: Request) -> Response:
     driver, ending = request.path[1:].split("/")
     session = orm.Session(engines[driver])
-    session.execute(sqlalchemy.text(STATEMENTS.get(ending, "SELECT 1")))
+    session.execute(sqlalchemy.text(STATEMENTS.get(ending, "SELECT count(*) FROM sent")))
     later.run(request.path)
 
     if ending == "rollback":
