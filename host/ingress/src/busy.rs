@@ -11,6 +11,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock, mpsc};
+use std::time::Duration;
 
 use starvation::Starvation;
 use tokio::runtime::{Builder, Handle};
@@ -88,7 +89,12 @@ impl BusyThreads {
         O: Send + 'static,
     {
         static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        let computing = call.target().actor.admission.count_computing(self.count);
+        let mut computing = call.target().actor.admission.count_computing(self.count);
+        if call.cpu.had_long_poll() {
+            // That poll was the guest's first turn, and the rest of a burst must not start before its second one.
+            computing.end_turn(Duration::ZERO, true);
+        }
+
         let guest = InTurn::new(guest, self.turns.clone(), HASH.hash_one(call.actor.name.as_str()))
             .counted_as(computing);
         self.starvation.clone().watch(Box::pin(guest))

@@ -54,7 +54,7 @@ impl Processors {
 
     /// Whether a guest that has just woken is likely to need more than one turn.
     fn expects_computation(&self) -> bool {
-        self.continued.load(Relaxed) > CONTINUED_MAX / 4
+        self.continued.load(Relaxed) >= CONTINUED_MAX / 4
     }
 
     fn note_first_turn(&self, continues: bool) {
