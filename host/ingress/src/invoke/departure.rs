@@ -1,7 +1,7 @@
 //! Runs a guest until the head of its response, also if its client leaves meanwhile.
 //!
 //! A client's departure drops the future that polls the guest. A guest that has started must not stop between two of its steps, so it
-//! then moves to a task of its own. Requests whose clients stay need no task.
+//! then moves to a separate task. Requests whose clients stay need no task.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the client of an HTTP request does meanwhile: it sends a body, and it may leave.
+//! Follows the client of an HTTP request, which sends a body and may leave.
 //!
 //! The time that a client takes never counts against the actor, and neither does a failure that follows from its departure.
 
