@@ -201,6 +201,9 @@ pub fn warn_of_obstacles(project: &Project, manifest: &Manifest) {
         .filter_map(|command| obstacles_of(project, manifest, command))
     {
         print_stderr(&obstacles.to_string());
+        if let Some(refusal) = obstacles.refusal() {
+            print_stderr(&refusal);
+        }
     }
 }
 

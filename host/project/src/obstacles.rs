@@ -2,8 +2,8 @@
 //!
 //! [`imports`] finds the project's own [`source`] files, and the packages that they import. The other modules compare those with
 //! tables: [`packages`] and [`locks`] for dependencies, [`patterns`] for code, and [`stores`] for the state of packages. The check
-//! reads text and runs nothing, so it can be wrong. Its results are warnings, except for limiters and sessions in memory, which pass
-//! every functional test. The SDKs later name what only installed files show, and check the project's own state with a parser.
+//! reads text and runs nothing, so it can be wrong. Its results are warnings, except for the packages that would fail without an
+//! error, such as limiters in memory. The SDKs later name what only installed files show, and check the project's own state with a parser.
 
 mod imports;
 mod locks;
@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use weft_compose::manifest::Actor;
 
 use self::imports::Code;
+use self::source::MARK;
 
 /// An obstacle is listed with this many of its places.
 const PLACES_MAX: usize = 3;
@@ -154,6 +155,8 @@ pub(crate) struct Obstacles {
     packages: Vec<String>,
     /// The limiters and sessions that keep their state in memory, each with the code of a store that works.
     without_store: BTreeMap<&'static str, &'static str>,
+    /// The packages that would do nothing without an error, and whose imports lack the [`MARK`].
+    silent: BTreeSet<String>,
 }
 
 impl Obstacles {
@@ -174,6 +177,7 @@ impl Obstacles {
             found: Vec::new(),
             packages: Vec::new(),
             without_store: BTreeMap::new(),
+            silent: BTreeSet::new(),
         };
 
         stores::check(&subject, &mut obstacles);
@@ -198,12 +202,21 @@ impl Obstacles {
 
     /// Why the actor must not be built.
     pub(crate) fn refusal(&self) -> Option<String> {
-        let packages = Vec::from_iter(self.without_store.keys().copied()).join(" and ");
-        let text = format!(
-            "{} is not built, because {packages} would lose all state after each request: see the remedy above",
-            self.actor
+        let silent = Vec::from_iter(self.silent.iter().map(String::as_str));
+        let all = Vec::from_iter(self.without_store.keys().chain(&silent).copied());
+        let mut text = format!(
+            "{} cannot be built, because {} would lose all state after each request: see the remedy above",
+            self.actor,
+            all.join(" and ")
         );
-        (!packages.is_empty()).then_some(text)
+
+        if !silent.is_empty() {
+            let names = silent.join(" or ");
+            text += &format!(
+                ". If the actor may lose the state of {names}, add the comment `{MARK}` to each of these imports"
+            );
+        }
+        (!all.is_empty()).then_some(text)
     }
 
     /// The packages that the list names, separated by spaces.
@@ -251,6 +264,12 @@ impl Obstacles {
             self.packages.push(name.to_owned());
         }
         self.add(place, format!("{name} {reason}"));
+    }
+
+    /// Adds a package that would do nothing without an error.
+    fn add_silent(&mut self, place: String, name: &str, reason: &str) {
+        self.add_package(place, name, reason);
+        self.silent.insert(name.to_owned());
     }
 
     fn has_package(&self, name: &str) -> bool {

@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -10,7 +11,7 @@ use regex::Regex;
 use walkdir::WalkDir;
 
 use super::source::Source;
-use super::{Build, Runtime, package_json, pattern, stores};
+use super::{Build, Runtime, package_json, packages, pattern, stores};
 
 /// The check reads this many bytes, which takes a few seconds.
 const CODE_LEN_MAX: u64 = 32 << 20;
@@ -30,13 +31,14 @@ static OF_NODE: LazyLock<Regex> = LazyLock::new(|| {
 });
 /// Matches code that may load all modules of a folder.
 static LOADS_FOLDERS: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"(?i)readdir|autoload|\bentities\b|\bglob"));
+    LazyLock::new(|| pattern(r"(?i)readdir|autoload|\bentities\b|\bglob(by|sync)?\b"));
 static PATH_IN_STRING: LazyLock<Regex> = LazyLock::new(|| pattern(r#"['"`]/?([\w.][\w./-]*)"#));
 static OF_PYTHON: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
         r"(?m)\b(?:from[ \t]+(?<module>[\w.]+)[ \t]+)?import[ \t]+(?<names>\([^)]*\)|(?:\\\r?\n|[^;\n])+)",
     )
 });
+static MODULE_IN_STRING: LazyLock<Regex> = LazyLock::new(|| pattern(r#"['"]((\w+)(?:\.\w+)+)['"]"#));
 
 /// The code of an actor.
 #[derive(Default)]
@@ -189,7 +191,7 @@ impl Search {
     }
 
     fn follow_in_node(&mut self, source: &Source, folder: &Path) {
-        for (at, found) in source
+        for (_, found) in source
             .find(&OF_NODE)
             .filter(|(_, found)| found.name("types").is_none())
         {
@@ -205,10 +207,7 @@ impl Search {
             let parts = name.trim_start_matches("node:").split('/');
             let package = Vec::from_iter(parts.take(if name.starts_with('@') { 2 } else { 1 })).join("/");
             if self.code.declared.contains(&package) || !self.add_aliased(name) {
-                self.code
-                    .packages
-                    .entry(package)
-                    .or_insert_with(|| source.place(at));
+                self.add_package(package, source, found.get_match().range());
             }
         }
 
@@ -277,15 +276,36 @@ impl Search {
                 let module = module.trim_matches('.');
                 let is_own = roots.iter().any(|root| self.add_module(root, module));
                 let package = module.split('.').next().unwrap_or(module).to_owned();
-                let is_optional = is_tried && !stores::limiters().any(|limiter| limiter == package);
+                let is_optional = is_tried
+                    && !stores::limiters().any(|limiter| limiter == package)
+                    && !packages::is_silent(&package);
 
                 if !is_own && dots == 0 && !is_optional {
-                    self.code
-                        .packages
-                        .entry(package)
-                        .or_insert_with(|| source.place(at));
+                    self.add_package(package, source, found.get_match().range());
                 }
             }
+        }
+
+        // Django loads its settings, its routes and their views by their names.
+        if source.code.contains("django") {
+            for (_, found) in source.find(&MODULE_IN_STRING) {
+                let is_own = self
+                    .roots
+                    .clone()
+                    .iter()
+                    .any(|root| self.add_module(root, &found[1]));
+                if !is_own && packages::is_silent(&found[2]) {
+                    self.add_package(found[2].to_owned(), source, found.get_match().range());
+                }
+            }
+        }
+    }
+
+    /// Notes the import of a package, unless a comment accepts that the package does nothing.
+    fn add_package(&mut self, name: String, source: &Source, import: Range<usize>) {
+        let is_known = self.code.packages.contains_key(&name);
+        if !(is_known || packages::is_silent(&name) && source.is_marked(import.clone())) {
+            self.code.packages.insert(name, source.place(import.start));
         }
     }
 

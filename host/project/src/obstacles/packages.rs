@@ -1,15 +1,20 @@
 //! The packages and standard modules that cannot work in an actor, each with an alternative.
 
-use super::{Obstacles, Runtime, Subject};
+use super::{Obstacles, Runtime, Subject, pattern, stores};
 
 const SCHEDULES: &str = "needs a process that keeps running: use the manifest's `schedules`";
 const JOBS: &str = "needs a process that keeps running: use jobs";
-const CACHE: &str = "keeps its entries in memory, which starts empty in each request: use a key-value store";
-const METRICS: &str = "measures a process, but each request has its own memory: use the host's metrics";
+const CACHE: &str =
+    "keeps its entries in memory by default, which starts empty in each request: use a key-value store";
+const METRICS: &str = "counts in memory, which starts empty in each request: the host counts requests, and adds up the counters \
+    of OpenTelemetry's API";
+/// These packages raise no error in an actor, and so they fail its build.
+const SILENT: [&str; 4] = [SCHEDULES, JOBS, CACHE, METRICS];
+
 const FILES: &str = "writes files, which an actor cannot: use a blob store, or Postgres";
 
 /// The names of a row are separated by spaces.
-const OF_NODE: [(&str, &str); 15] = [
+const OF_NODE: [(&str, &str); 16] = [
     (
         "@prisma/client sql.js satori @resvg/resvg-wasm @electric-sql/pglite",
         "needs WebAssembly: use Drizzle or Kysely, or deploy that module as an actor",
@@ -31,14 +36,17 @@ const OF_NODE: [(&str, &str); 15] = [
         "keeps connections in memory: use @weft/sdk/push",
     ),
     (
-        "node-cache lru-cache memory-cache apicache memorystore cache-manager @nestjs/cache-manager @fastify/caching",
+        "memory-cache apicache cache-manager @nestjs/cache-manager @fastify/caching",
         CACHE,
     ),
     (
         "node-cron cron croner node-schedule toad-scheduler @fastify/schedule @nestjs/schedule",
         SCHEDULES,
     ),
-    ("bull bullmq agenda pg-boss graphile-worker", JOBS),
+    (
+        "bull bullmq @nestjs/bull @nestjs/bullmq agenda pg-boss graphile-worker",
+        JOBS,
+    ),
     (
         "puppeteer playwright child_process",
         "starts processes: use an external provider",
@@ -61,8 +69,12 @@ const OF_NODE: [(&str, &str); 15] = [
         "needs `LISTEN` or `COPY`, which the SQL link denies: use messages, or `INSERT`",
     ),
     (
-        "@fastify/under-pressure prom-client express-prom-bundle fastify-metrics",
+        "prom-client express-prom-bundle fastify-metrics @hono/prometheus @willsoto/nestjs-prometheus",
         METRICS,
+    ),
+    (
+        "@fastify/under-pressure",
+        "measures a process: remove it, because the host sheds load",
     ),
 ];
 const NEED_SOCKETS: &str = "amqplib ioredis kafkajs mysql mysql2 nodemailer postgres redis @fastify/redis";
@@ -72,7 +84,7 @@ const DRIVERS: [&str; 5] = ["pg", "sqlite3", "better-sqlite3", "mysql", "mysql2"
 
 const OF_PYTHON: [(&str, &str); 14] = [
     ("apscheduler flask_apscheduler schedule", SCHEDULES),
-    ("celery rq arq dramatiq huey", JOBS),
+    ("celery rq arq dramatiq huey taskiq", JOBS),
     (
         "asyncpg databases tortoise",
         "needs asyncpg, which works only as a driver in SQLAlchemy's addresses: use SQLAlchemy or psycopg",
@@ -106,9 +118,9 @@ const OF_PYTHON: [(&str, &str); 14] = [
         "flask_socketio socketio flask_sock",
         "keeps connections in memory: use weft_sdk.push",
     ),
-    ("cachetools aiocache", CACHE),
+    ("aiocache", CACHE),
     (
-        "prometheus_client prometheus_flask_exporter prometheus_fastapi_instrumentator",
+        "prometheus_client prometheus_flask_exporter prometheus_fastapi_instrumentator django_prometheus starlette_exporter",
         METRICS,
     ),
     (
@@ -131,6 +143,18 @@ const NEED_LINKS: [(&str, &str, &str); 2] = [
     ),
 ];
 
+/// Whether a package would do nothing in an actor, without an error.
+pub(super) fn is_silent(name: &str) -> bool {
+    let silent = OF_NODE
+        .iter()
+        .chain(&OF_PYTHON)
+        .filter(|(_, reason)| SILENT.contains(reason));
+    let mut names = silent
+        .flat_map(|(names, _)| names.split(' '))
+        .chain(stores::caches());
+    names.any(|listed| listed == name)
+}
+
 pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
     let Subject { code, build, .. } = subject;
     let table: &[_] = match build.runtime {
@@ -149,7 +173,11 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
         let is_in = |names: &str| names.split(' ').any(|listed| listed == name);
 
         if let Some((_, reason)) = table.iter().find(|(names, _)| is_in(names)) {
-            obstacles.add_package(place, &name, reason);
+            if SILENT.contains(reason) {
+                obstacles.add_silent(place, &name, reason);
+            } else {
+                obstacles.add_package(place, &name, reason);
+            }
         } else if build.runtime == Runtime::Node && is_in(NEED_SOCKETS) && !subject.has_link("wasi:sockets") {
             let reason = "opens connections: add the link `wasi:sockets: { allow: [\"tcp://HOST:PORT\"] }`";
             obstacles.add_package(place, &name, reason);
@@ -162,6 +190,26 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
                 &name,
                 &format!("needs a link: add `{example}` to the actor's `links`"),
             );
+        }
+    }
+
+    if code.imports("django") {
+        check_cache_of_django(subject, obstacles);
+    }
+}
+
+/// Django's cache is in memory, unless the settings name the only other backend that an actor can reach.
+fn check_cache_of_django(subject: &Subject<'_>, obstacles: &mut Obstacles) {
+    let import = pattern(r"\bfrom\s+django\.core(\.cache\s+import|\s+import\s+cache)\b(\s*\([^)]*\))?");
+    let mut sources = subject.code.sources.iter();
+    if sources.any(|source| source.code.contains("backends.db.DatabaseCache")) {
+        return;
+    }
+
+    for source in &subject.code.sources {
+        let imports = source.find(&import);
+        for (at, _) in imports.filter(|(_, found)| !source.is_marked(found.get_match().range())) {
+            obstacles.add_silent(source.place(at), "django.core.cache", CACHE);
         }
     }
 }

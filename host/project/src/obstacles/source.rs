@@ -12,6 +12,9 @@ static BEFORE_REGEX: LazyLock<Regex> = LazyLock::new(|| pattern(r"(^|[=(,:\[!&|?
 static UNUSED_BLOCK: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"(?m)^if (__name__ *==.*|(\w+\.)?TYPE_CHECKING *:.*)(\n([ \t\r].*)?)*"));
 
+/// The comment that accepts the loss of a package's state. The SDKs accept it for variables.
+pub(super) const MARK: &str = "weft: disposable";
+
 /// How much of the code before a position [`BEFORE_REGEX`] needs.
 const CONTEXT_LEN: usize = 16;
 
@@ -23,6 +26,8 @@ pub(super) struct Source {
     /// Like [`Self::code`], but also with spaces in place of the content of its strings. All positions are equal in both.
     pub(super) bare: String,
     line_starts: Vec<usize>,
+    /// The positions of the [`MARK`].
+    marks: Vec<usize>,
 }
 
 impl Source {
@@ -30,6 +35,7 @@ impl Source {
         // Other characters would not fit a position that is replaced with a space.
         let ascii = |character: char| if character.is_ascii() { character } else { '_' };
         let mut code = String::from_iter(text.trim_start_matches('\u{feff}').chars().map(ascii));
+        let marks = code.match_indices(MARK).map(|(at, _)| at).collect();
         let mut bare = code.clone();
         blank_comments_and_strings(&mut code, &mut bare, runtime);
 
@@ -43,9 +49,29 @@ impl Source {
         Self {
             path,
             line_starts: code.match_indices('\n').map(|(at, _)| at + 1).collect(),
+            marks,
             code,
             bare,
         }
+    }
+
+    /// Whether the [`MARK`] is in a line of the import at `import`, or in the comments before it.
+    pub(super) fn is_marked(&self, import: Range<usize>) -> bool {
+        let line_start = |at: usize| self.bare[..at].rfind('\n').map_or(0, |end| end + 1);
+        let line_end = |at: usize| self.bare[at..].find('\n').map_or(self.bare.len(), |len| at + len);
+
+        // In JavaScript, a list of names can precede the package.
+        let names = self.bare[..import.start]
+            .trim_end_matches([' ', '='])
+            .strip_suffix('}');
+        let start = line_start(names.and_then(|names| names.rfind('{')).unwrap_or(import.start));
+        let comments = match self.bare[..start].trim_end().len() {
+            0 => 0,
+            end_of_code => line_end(end_of_code),
+        };
+
+        let next = self.marks.partition_point(|at| *at < comments);
+        self.marks.get(next).is_some_and(|at| *at < line_end(import.end))
     }
 
     /// Returns `FILE:LINE` for a position.

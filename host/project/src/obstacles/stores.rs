@@ -26,7 +26,7 @@ struct Stateful {
     reason: &'static str,
     /// Matches the option that names a store.
     option: &'static str,
-    /// The code of a store that works, or an empty string if `reason` has another remedy. Only a cache has none, because it may start empty.
+    /// The code of a store that works, or an empty string if `reason` has another remedy. Only a cache has none, because a comment can allow it.
     store: Option<&'static str>,
 }
 
@@ -102,6 +102,12 @@ pub(super) fn limiters() -> impl Iterator<Item = &'static str> {
     limiters.flat_map(|stateful| stateful.packages.split(' '))
 }
 
+/// The packages for caches, whose default store fails the build unless a comment accepts it.
+pub(super) fn caches() -> impl Iterator<Item = &'static str> {
+    let caches = STATEFUL.iter().filter(|stateful| stateful.store.is_none());
+    caches.flat_map(|stateful| stateful.packages.split(' '))
+}
+
 /// A place at which JavaScript calls a package, or registers it as a plugin.
 struct Call<'s> {
     source: &'s Source,
@@ -157,10 +163,13 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
         }
 
         for place in places {
-            obstacles.add_package(place, name, stateful.reason);
-            obstacles
-                .without_store
-                .extend(stateful.store.map(|store| (name, store)));
+            match stateful.store {
+                Some(store) => {
+                    obstacles.add_package(place, name, stateful.reason);
+                    obstacles.without_store.insert(name, store);
+                }
+                None => obstacles.add_silent(place, name, stateful.reason),
+            }
         }
     }
 }

@@ -146,6 +146,118 @@ app.register(import("@fastify/rate-limit"), { max: 5 }); // !
 }
 
 #[test]
+fn package_that_would_silently_do_nothing_fails_the_build_unless_its_import_is_marked() {
+    let refusal = |command, file, code: &str| check(command, LINKS, &[(file, code.into())])?.refusal();
+    let of_node = "prom-client cache-manager memory-cache node-cron @nestjs/schedule bullmq".split(' ');
+    let of_node = of_node.map(|name| {
+        (
+            NODE,
+            "server.js",
+            "//",
+            format!("import * as used from '{name}';"),
+        )
+    });
+    let of_python = [
+        "import prometheus_client",
+        "import apscheduler",
+        "import celery",
+        "import aiocache",
+        "import flask_caching",
+        "from django.core.cache import cache",
+    ];
+    let of_python = of_python.map(|import| (PYTHON, "shop/main.py", "#", import.to_owned()));
+
+    for (command, file, comment, import) in of_node.chain(of_python) {
+        let mark = format!("{comment} weft: disposable");
+        for code in [
+            import.clone(),
+            format!("other = [] {mark}\n{import}"),
+            format!("{import}\n{mark}"),
+        ] {
+            let refusal = refusal(command, file, &code);
+            assert!(
+                refusal.is_some_and(|text| text.contains("weft: disposable")),
+                "{code}"
+            );
+        }
+        for code in [
+            format!("{import} {mark}"),
+            format!("\u{feff}{mark}\r\n{import}\r\n"),
+        ] {
+            assert!(
+                check(command, LINKS, &[(file, code.clone().into())]).is_none(),
+                "{code}"
+            );
+        }
+    }
+
+    let tried = "try:\n    import prometheus_client\nexcept ImportError:\n    pass";
+    assert!(refusal(PYTHON, "shop/main.py", tried).is_some());
+    let marked_limiter = "require('express-rate-limit'); // weft: disposable";
+    assert!(refusal(NODE, "server.js", marked_limiter).is_some());
+}
+
+#[test]
+fn mark_covers_only_its_own_import_however_that_is_wrapped() {
+    assert_marked(
+        NODE,
+        r#"
+== server.js
+import "./worker.js";
+/**
+ * weft: disposable
+ */
+import {
+  Queue,
+} from "bullmq";
+const { // weft: disposable
+  Counter,
+} = require("prom-client");
+import { createCache } from "cache-manager"; // !
+import Redis from "@keyv/redis";
+app.setGlobalPrefix("api"); global.path = "/jobs";
+== worker.js
+import { Worker } from "bullmq"; // !
+== jobs/nightly.js
+import "node-cron";
+"#,
+    );
+    assert_marked(
+        PYTHON,
+        r#"
+== shop/main.py
+from celery import (
+    Celery,
+)  # weft: disposable
+import apscheduler  # !
+"#,
+    );
+}
+
+#[test]
+fn modules_that_django_loads_by_name_are_checked() {
+    let project = |backend: &str, mark: &str| {
+        format!(
+            r#"
+== shop/main.py
+import django
+os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")
+== shop/settings.py
+ROOT_URLCONF = "shop.urls"
+CACHES = {{"default": {{"BACKEND": "django.core.cache.backends.{backend}"}}}}
+MIDDLEWARE = ["django_prometheus.middleware.PrometheusBeforeMiddleware"]  # !
+== shop/urls.py
+from django.core.cache import cache  {mark}
+== shop/tests.py
+from django.core.cache import cache
+"#
+        )
+    };
+    assert_marked(PYTHON, &project("locmem.LocMemCache", "# !"));
+    assert_marked(PYTHON, &project("db.DatabaseCache", ""));
+}
+
+#[test]
 fn a_limiter_is_found_however_it_is_imported_and_configured() {
     for code in [
         "import limit, { ipKeyGenerator } from 'express-rate-limit';\nlimit({ message: 'our store' }); // !",

@@ -6,7 +6,7 @@ import ssl  # noqa: F401
 import argon2
 import bcrypt
 import fastapi
-import prometheus_client  # noqa: F401
+import prometheus_client  # noqa: F401  # weft: disposable
 import psycopg
 import pydantic
 import pydantic_settings

@@ -19,31 +19,33 @@ fn obstacles_of(project: &Folder, build: &str, file: &str, code: &str) -> String
 }
 
 #[test]
-fn validate_and_build_list_the_same_obstacles_and_only_a_limiter_fails_the_build() {
+fn validate_and_build_list_the_same_obstacles_and_only_silent_ones_fail_the_build() {
     guest(guests::HELLO);
     let project = Folder::empty();
     let build = "cp $GUESTS/hello.wasm web.wasm; true .weft-sdk/js/build.js web --main server.js";
-    let cron = "\n  - server.js:1: node-cron needs a process that keeps running";
+    let native = "\n  - server.js:1: sharp contains native code";
     let limiter = "\n  - server.js:2: express-rate-limit counts in memory";
 
     assert_has(
-        &obstacles_of(&project, build, "server.js", "require('node-cron');"),
-        cron,
+        &obstacles_of(&project, build, "server.js", "require('sharp');"),
+        native,
     );
     project.run("test ! -e web.wasm; test ! -e .weft-sdk");
 
     let built = project.run("weft build");
     assert!(
-        built.matches(cron).count() == 1 && built.find(cron) < built.find("building web"),
+        built.matches(native).count() == 1 && built.find(native) < built.find("building web"),
         "{built}"
     );
-    assert!(!project.run("weft build").contains(cron));
-    assert_has(&project.run("weft validate"), cron);
+    assert!(!project.run("weft build").contains(native));
+    assert_has(&project.run("weft validate"), native);
 
-    project.write(
-        "server.js",
-        "require('node-cron');\nrequire('express-rate-limit');",
-    );
+    project.write("server.js", "require('node-cron');");
+    assert_has(&project.fails("weft build"), "node-cron would lose all state");
+    project.write("server.js", "require('node-cron'); // weft: disposable");
+    assert!(!project.run("weft build").contains("warning"));
+
+    project.write("server.js", "require('sharp');\nrequire('express-rate-limit');");
     for _ in 0..2 {
         assert_has(&project.fails("weft build"), limiter);
     }
