@@ -128,7 +128,7 @@ impl InstanceState {
         self.memory.begin();
         self.memory.watch_writes(&call);
         if let Some(wasi) = &self.wasi {
-            wasi.begin();
+            wasi.begin(&call);
         }
         if let Some(stdio) = &self.stdio {
             stdio.begin(call.clone());

@@ -100,6 +100,7 @@ async fn answer(request: &Request, name: &str, argument: String) -> Result<Strin
         "file" => system::file(argument).await?,
         "list" => system::list(number).await?,
         "tcp" => system::tcp(&argument).await?,
+        "try-tcp" => system::tcp(&argument).await.unwrap_or_else(|_| report_error()),
         "env" => format!(
             "{:?} {:?}",
             wasip3::cli::environment::get_environment(),
@@ -107,6 +108,17 @@ async fn answer(request: &Request, name: &str, argument: String) -> Result<Strin
         ),
         _ => panic!("it was asked to trap"),
     })
+}
+
+/// Logs an error as an SDK does.
+fn report_error() -> String {
+    let stderr = wasip2::cli::stderr::get_stderr();
+    stderr.check_write().unwrap();
+    stderr.write_zeroes(0).unwrap();
+    stderr
+        .blocking_write_and_flush(b"{\"level\": \"error\", \"message\": \"no connection\"}\n")
+        .unwrap();
+    "recovered".to_owned()
 }
 
 async fn sleep(milliseconds: u32) {

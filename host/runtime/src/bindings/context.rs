@@ -82,9 +82,9 @@ impl Wasi {
     }
 
     /// Starts the next invocation of its instance.
-    pub(crate) fn begin(&self) {
+    pub(crate) fn begin(&self, call: &Arc<Invocation>) {
         if let Some(sockets) = &self.sockets {
-            sockets.forget_names();
+            sockets.begin(Arc::downgrade(call));
         }
     }
 }

@@ -8,7 +8,7 @@ use weft_os::sockets::{MARK, next_descriptor, send_without_delay};
 use weft_util::budget::Descriptor;
 
 use super::function::begin_async;
-use super::sockets::log_denial;
+use super::sockets::deny;
 use crate::store::InstanceState;
 
 /// A descriptor from the spare part counts until its invocation ends.
@@ -31,7 +31,7 @@ fn has_room(state: &mut InstanceState) -> bool {
 /// Whether a descriptor is available for a socket. If the actor may not open sockets at all, logs how to allow them.
 fn has_room_for_socket(state: &mut InstanceState, scheme: &str) -> bool {
     if state.wasi().sockets.is_none() {
-        log_denial(&state.call().actor, &format!("{scheme}://HOST:PORT"));
+        deny(state.call(), &format!("{scheme}://HOST:PORT"));
     }
     has_room(state)
 }

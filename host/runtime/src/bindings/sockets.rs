@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use wasmtime::component::{Linker, Resource};
@@ -19,7 +19,6 @@ use weft_observability::metrics::Operation;
 
 use super::function::{Context, Started, define, handle, resource};
 use super::operation::observed;
-use crate::actor_info::ActorInfo;
 use crate::invocation::Invocation;
 use crate::link::{HttpLink, NameIndex};
 use crate::store::InstanceState;
@@ -32,31 +31,33 @@ const NAMES_MAX: usize = 256;
 
 /// The destinations of one instance's sockets.
 pub(super) struct SocketPolicy {
-    actor: Arc<ActorInfo>,
     link: HttpLink,
     tape: Option<Arc<Tape>>,
     names: Mutex<BTreeMap<String, Vec<IpAddr>>>,
+    call: Mutex<Weak<Invocation>>,
 }
 
 impl SocketPolicy {
     /// Returns the policy of the invoked actor, or `None` if the actor has no allowed destinations for sockets.
-    pub(super) fn of(call: &Invocation) -> Option<Arc<Self>> {
+    pub(super) fn of(call: &Arc<Invocation>) -> Option<Arc<Self>> {
         let link = call.target().links.by(NameIndex::DEFAULT).http.as_ref()?;
         link.allow
             .iter()
             .any(|pattern| pattern.is_for_sockets())
             .then(|| {
                 Arc::new(Self {
-                    actor: call.actor.clone(),
                     link: link.clone(),
                     tape: call.active_tape().cloned(),
                     names: Mutex::default(),
+                    call: Mutex::new(Arc::downgrade(call)),
                 })
             })
     }
 
-    pub(super) fn forget_names(&self) {
+    /// Starts the next invocation of its instance.
+    pub(super) fn begin(&self, call: Weak<Invocation>) {
         self.names.lock().clear();
+        *self.call.lock() = call;
     }
 
     pub(super) fn allows(&self, address: SocketAddr, purpose: SocketAddrUse) -> bool {
@@ -76,8 +77,8 @@ impl SocketPolicy {
             SocketAddrUse::TcpConnect => "tcp",
         };
         let is_allowed = self.reaches(scheme, address);
-        if !is_allowed {
-            log_denial(&self.actor, &format!("{scheme}://{address}"));
+        if !is_allowed && let Some(call) = self.call.lock().upgrade() {
+            deny(&call, &format!("{scheme}://{address}"));
         }
         is_allowed
     }
@@ -94,12 +95,14 @@ impl SocketPolicy {
     }
 }
 
-/// Logs how to allow a denied connection. The guest only learns that it was denied.
-pub(super) fn log_denial(actor: &ActorInfo, destination: &str) {
-    if actor.may_log_failure() {
+/// Notes a denied connection, and logs how to allow it. The guest only learns that it was denied.
+pub(super) fn deny(call: &Invocation, destination: &str) {
+    call.causes
+        .note_denial(&format_args!("a connection to {destination}"));
+    if call.actor.may_log_failure() {
         let destination = destination.escape_debug();
         tracing::warn!(
-            actor = actor.name.as_str(),
+            actor = call.actor.name.as_str(),
             "an outgoing connection was denied; allow it with a link of \
              wasi:sockets: {{ allow: [\"{destination}\"] }}, added to any existing entries"
         );
@@ -128,9 +131,7 @@ fn lookup(
                     .iter()
                     .any(|pattern| pattern.allows_lookup(&name))
             }) else {
-                call.causes
-                    .note_denial(&format_args!("a connection to {}", excerpt(&name)));
-                log_denial(&call.actor, &format!("tcp://{}:PORT", excerpt(&name)));
+                deny(&call, &format!("tcp://{}:PORT", excerpt(&name)));
                 return Err(ErrorCode::PermanentResolverFailure);
             };
 
@@ -210,7 +211,6 @@ pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtim
 #[cfg(test)]
 mod tests {
     use weft_http::HttpClient;
-    use weft_observability::HostMetrics;
 
     use super::*;
 
@@ -224,11 +224,7 @@ mod tests {
         ];
         let policy = SocketPolicy {
             tape: None,
-            actor: ActorInfo::new(
-                "default/a/a".parse().unwrap(),
-                Default::default(),
-                HostMetrics::default().actor("a"),
-            ),
+            call: Mutex::default(),
             link: HttpLink {
                 client: HttpClient::new(Vec::new()),
                 allow: allow.map(|text| text.parse().unwrap()).into(),
@@ -252,7 +248,7 @@ mod tests {
         ] {
             assert!(!reaches(scheme, address), "{scheme}://{address}");
         }
-        policy.forget_names();
+        policy.begin(Weak::new());
         assert!(!reaches("tcp", "11.0.0.1:7"));
     }
 }

@@ -138,6 +138,31 @@ async fn requests_and_connections_reach_only_what_is_allowed() {
     weft.wait_for_log(&format!("tcp://127.0.0.1:{other}")).await;
 }
 
+#[tokio::test]
+async fn logged_denial_of_a_connection_fails_the_request_and_a_logged_outage_does_not() {
+    let closed = std::net::TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap();
+    let link = format!("wasi:sockets: {{ allow: ['tcp://{closed}'] }}");
+    let denied = format!("127.0.0.1:{}", greeter());
+
+    for (limits, link) in [("", &link[..]), ("limits: { reuse: 9 }", &link), ("", "")] {
+        let weft = serve(&service(limits, link));
+        let series = r#"weft_actor_results_total{weft_outcome="failed",weft_actor="default/app/web""#;
+        if !link.is_empty() {
+            assert_eq!(ask(&weft, &format!("/try-tcp/{closed}"), "").await, "recovered");
+        }
+
+        for target in [&denied, "other.localhost:1"] {
+            assert_eq!(ask(&weft, &format!("/try-tcp/{target}"), "").await, "recovered");
+        }
+        weft.wait_until_idle().await;
+        let has_failed = async || weft.metric(series).await == Some(2.0);
+        weft_servers::eventually("only the denied requests have failed", has_failed).await;
+    }
+}
+
 mod slow {
     use super::*;
 

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use weft_compose::text::excerpt;
 
-use crate::bindings::sockets::log_denial;
+use crate::bindings::sockets::deny;
 use crate::invocation::Invocation;
 use crate::link::NameIndex;
 
@@ -33,7 +33,7 @@ pub(super) async fn addresses(
     let named = || format!("{scheme}://{}:{port}", excerpt(host));
     let link = call.target().links.by(NameIndex::DEFAULT).http.as_ref();
     let Some(link) = link.filter(|link| link.lists(scheme, host, port)) else {
-        log_denial(&call.actor, &named());
+        deny(call, &named());
         return Err(Unreachable::Denied(named()));
     };
     if !call.allows_unrecorded("it connects to a database by its address, which is not recorded") {
@@ -48,7 +48,7 @@ pub(super) async fn addresses(
     let found = found.into_iter().map(|address| SocketAddr::new(address, port));
     let (allowed, private): (Vec<_>, Vec<_>) = found.partition(|address| link.may_reach(scheme, *address));
     if let ([], [private, ..]) = (&allowed[..], &private[..]) {
-        log_denial(&call.actor, &format!("{scheme}://{private}"));
+        deny(call, &format!("{scheme}://{private}"));
         return Err(Unreachable::Denied(named()));
     }
     Ok(allowed)
