@@ -27,6 +27,8 @@ pub const EVIDENCE: &str = "~evidence/";
 pub const GROUPS: &str = "~group/";
 /// The prefix of the keys that order the changes of an app with the changes of its callers. The name of the app follows.
 pub const CALLERS: &str = "~callers/";
+/// A change that leaves an empty store commits only if this key has not been written since the hosts paused their writes.
+pub const HOLDS: &str = "~holds";
 /// The prefix of the keys of [`CleanupRecord`]s.
 pub const CLEANUPS: &str = "~cleanup/";
 

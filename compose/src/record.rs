@@ -307,6 +307,11 @@ impl ProviderRecord {
         crate::capability::uses_lattice_servers(&self.backend, &self.config)
     }
 
+    /// Whether the provider keeps data on a server that each host connects to.
+    pub fn is_store_on_server(&self) -> bool {
+        self.capability.is_store() && crate::capability::is_server(&self.backend)
+    }
+
     /// Whether `other` names the same backend, and reaches it in the same way. Settings that only tune its use may differ,
     /// because an operator must be able to change them while the server is down.
     #[must_use]

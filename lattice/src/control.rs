@@ -330,6 +330,8 @@ pub struct TakeOver {
     pub entries: Option<Vec<Entry>>,
     /// The new index will be greater than both this index and the store's current index.
     pub beyond: Index,
+    /// The conditions, without which nothing is replaced.
+    pub compare: Vec<Compare>,
 }
 
 /// Why a transaction was not applied, or may not have been.

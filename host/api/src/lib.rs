@@ -10,6 +10,7 @@
 mod archive;
 mod artifact;
 mod backup;
+pub mod build;
 mod call;
 mod capacity;
 mod certificate;
@@ -83,8 +84,8 @@ pub use policy::{ChangePolicy, DeletePolicy, Policies, Policy, Signature};
 pub use problem::{Fault, Problem};
 pub use profile::{Profile, ProfileQuery};
 pub use provider::{
-    BeginMoves, BegunMove, CancelMove, CancelledMove, HoldWrites, Move, MoveToHost, Moves, PlannedDeploy,
-    Process, Provider, ProviderQuery, Providers,
+    BeginMoves, BegunMove, CancelMove, CancelledMove, EndedHolds, HoldWrites, Move, MoveToHost, Moves,
+    PlannedDeploy, Process, Provider, ProviderQuery, Providers,
 };
 pub use quota::{DeleteQuota, PutQuota, Quota, Quotas, Refused};
 pub use recording::{

@@ -286,6 +286,9 @@ operations! {
     HOLD_WRITES: <Empty, HoldWrites, AnyObject> = POST("/v1/providers/hold", Admin, AnyHost, Never)
         .summary("Pauses the writes to an empty store that a change leaves; the leader sends it to each host")
         .answers("No write is running.");
+    END_HOLDS: <Empty, Empty, EndedHolds> = POST("/v1/providers/hold/end", Admin, Leader, Never)
+        .summary("Gives up the changes for which writes are paused; a host that has waited too long sends it to the leader")
+        .answers("None of these changes can be made after the index.");
     RECORD_ACCESS: <Empty, DataAccess, AnyObject> = POST("/v1/events/access", Admin, Leader, Never)
         .summary("Records an access to payloads or a store; hosts send it to the leader")
         .answers("The event is recorded.");

@@ -290,6 +290,13 @@ pub struct HoldWrites {
     pub provider: String,
     /// The links that the change takes away, each as the full name of the actor, a space, and the name of the link. An empty list ends the pause.
     pub links: Vec<String>,
-    /// The index of the control store at which the change was checked.
+    /// The index of the control store at which the change was checked, or by which it has been made or given up.
+    pub index: u64,
+}
+
+/// The changes for which writes were paused have been made or given up.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct EndedHolds {
+    /// The index of the control store by which each of these changes has been made or given up.
     pub index: u64,
 }

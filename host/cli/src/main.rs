@@ -242,7 +242,7 @@ fn main() -> ExitCode {
 }
 
 fn run_command() -> ExitCode {
-    weft_control_plane::build::set_commit(env!("WEFT_COMMIT"));
+    weft_api::build::set_commit(env!("WEFT_COMMIT"));
     weft_os::platform::disable_huge_pages();
 
     let Cli { output, command } = match parse() {

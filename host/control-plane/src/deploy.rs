@@ -82,9 +82,9 @@ use crate::config::Purpose;
 use crate::config::SchemaFiles;
 use crate::desired::{Desired, read_all};
 use crate::events;
-use crate::locks::Locks;
 use crate::mesh::LatticeView;
 use crate::progress::Progress;
+use weft_util::Locks;
 
 /// Maximum number of attempts to commit a change that conflicts with concurrent changes. Each attempt sees a later
 /// state, so repeated conflicts indicate a writer that never stops.
@@ -415,6 +415,7 @@ impl Deployer {
         let started = Instant::now();
         let mut transaction = events::with_summary(transaction(change, by), app, &change.summary);
         repeat::identify(&mut transaction);
+        transaction.compare.extend(empty_stores::fence());
         let commit = async {
             commit_trace::attach(&mut transaction);
             self.control.commit(transaction).await

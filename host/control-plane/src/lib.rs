@@ -8,9 +8,8 @@
 //! - [`leader`]: the work that runs once for each lattice. [`events`] records what has happened.
 //! - [`mesh`]: this host among the others of its lattice. [`lattice_identity`] tells a lattice from its copies.
 //! - [`secret`]: root keys and the values that they open. [`command`]: the processes of external providers.
-//! - [`config`], [`shutdown`]: the process around it.
+//! - [`config`]: the process around it.
 
-pub mod build;
 pub mod command;
 pub mod commit_trace;
 pub mod condition;
@@ -22,12 +21,9 @@ pub mod groups;
 pub mod lattice_identity;
 pub mod leader;
 pub mod link_fit;
-pub mod locks;
 pub mod mesh;
 pub mod policy;
 pub mod progress;
 pub mod reconcile;
 
 pub mod secret;
-pub mod shutdown;
-pub mod utilization;

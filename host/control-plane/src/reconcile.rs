@@ -153,7 +153,7 @@ impl Reconciler {
 
     /// Reconciles until `stop`, then closes all providers. Stop it only when no invocation runs any more.
     pub async fn run(mut self, mut replacements: mpsc::Receiver<Replacement>, stop: CancellationToken) {
-        // A proof shows that this host is still the home of its stores.
+        // A proof shows that the records name the current stores.
         let mut proofs = self
             .stores
             .confirmer()
@@ -162,7 +162,15 @@ impl Reconciler {
             // Data may have moved away from this host while it was stopped.
             let caught_up = async {
                 mesh.wait_until_caught_up().await;
-                if let Some(proofs) = proofs.as_mut().filter(|_| self.stores.has_files()) {
+                let uses_servers = |desired: Desired| {
+                    desired
+                        .providers
+                        .values()
+                        .any(|record| record.is_store_on_server())
+                };
+                let has_stores =
+                    self.stores.has_files() || Desired::read(&*self.source()).await.is_ok_and(uses_servers);
+                if let Some(proofs) = proofs.as_mut().filter(|_| has_stores) {
                     drop(proofs.wait_for(Option::is_some).await);
                 }
                 // Other hosts take the calls of actors that this host must compile first.

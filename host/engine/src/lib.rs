@@ -10,6 +10,7 @@
 //! - [`admission`]: the slots of that pool, which apps share, and the queues of the calls that wait for a slot.
 //! - [`component`]: checks, describes, rewrites, preinitializes and compiles components, and caches their machine code.
 //! - [`clock`]: the monotonic clock of guests.
+//! - [`utilization`]: how busy the processors and the slots are.
 
 pub mod admission;
 pub mod clock;
@@ -22,3 +23,4 @@ pub mod profiler;
 pub mod settings;
 pub mod system;
 pub mod timer;
+pub mod utilization;

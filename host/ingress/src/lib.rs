@@ -29,6 +29,7 @@ pub mod panics;
 pub mod push;
 mod revision;
 pub mod schedule_state;
+pub mod shutdown;
 mod spin_headers;
 pub mod streams;
 pub mod tls;

@@ -46,13 +46,13 @@ use weft_compose::store::StoreIdentity;
 use weft_compose::{Capability, HostName, LinkTarget, ProviderName};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::lattice_identity::{LatticeIdentity, Origins};
-use weft_control_plane::locks::Locks;
 use weft_control_plane::progress::NewestBackups;
 use weft_control_plane::reconcile::Replacement;
-use weft_control_plane::shutdown::Shutdown;
+use weft_ingress::shutdown::Shutdown;
 use weft_observability::step;
 use weft_observability::trace::step::traced;
 use weft_providers::{Backend, data_path, files, has_data, identity, room};
+use weft_util::Locks;
 
 use self::archive::Header;
 pub use self::lattice::LatticeBackup;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::signal::unix::{SignalKind, signal};
-use weft_control_plane::shutdown::Signals;
+use weft_util::Signals;
 
 use crate::failure::{Exit, Failure};
 

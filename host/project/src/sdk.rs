@@ -38,7 +38,7 @@ pub fn update(project: &Project, command: &str) -> Result<String, Failure> {
         .unwrap_or_default();
     if command.contains("weft compile ") {
         // That command makes its own copies, and another version of it may generate other bindings.
-        let commit = weft_control_plane::build::commit();
+        let commit = weft_api::build::commit();
         let texts = FILES.iter().map(|(_, text)| *text).chain(commit.as_deref());
         digests += &Digest::of(texts.collect::<String>().as_bytes()).to_hex();
     }

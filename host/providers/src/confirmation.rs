@@ -1,4 +1,4 @@
-//! Whether this host knows that it is still the home of its stores.
+//! Whether this host knows that its records name the current stores, and that it is still the home of its own stores.
 //!
 //! A host that starts, or that resumes after its process or machine was paused, may have been replaced in the meantime. It
 //! is *unconfirmed* until it has compared its records with the leader's. A host that merely loses its connection stays
@@ -59,6 +59,11 @@ impl Confirmation {
     #[inline]
     pub fn is_confirmed(&self) -> bool {
         self.stretch() == self.confirmed.load(SeqCst)
+    }
+
+    /// Whether the host was confirmed at any time since its start.
+    pub fn was_confirmed(&self) -> bool {
+        self.confirmed.load(SeqCst) > 0
     }
 
     /// The number of the present stretch. Read it before asking the leader, and pass it to [`Self::confirm`].

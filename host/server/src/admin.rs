@@ -39,9 +39,9 @@ use weft_control_plane::deploy::Deployer;
 use weft_control_plane::leader::Leader;
 use weft_control_plane::mesh::service::Api;
 use weft_control_plane::secret::Vault;
-use weft_control_plane::shutdown::Shutdown;
 use weft_engine::admission::PoolSlots;
 use weft_folder::{DataDir, socket_address};
+use weft_ingress::shutdown::Shutdown;
 use weft_observability::init::{Scraper, TextFormat};
 use weft_observability::trace::Tracer;
 use weft_operations::moves::Mover;
@@ -355,6 +355,7 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(ops::WRITE_OBJECT, objects::write),
         route(ops::MIGRATE_SCHEMA, changes::migrate_schema),
         route(ops::HOLD_WRITES, changes::hold_writes),
+        route(ops::END_HOLDS, changes::end_holds),
         route(ops::LIST_DEAD_MESSAGES, messages::list),
         route(ops::RETRY_MESSAGES, messages::retry),
         route(ops::LIST_JOBS, jobs::list),

@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use tokio_util::sync::CancellationToken;
 use weft_control_plane::mesh::Mesh;
-use weft_control_plane::utilization::Utilization;
 use weft_engine::engine::Engine;
+use weft_engine::utilization::Utilization;
 use weft_ingress::listener::Ingress;
 use weft_runtime::artifact::Components;
 
@@ -83,7 +83,7 @@ impl HostStatus {
         weft_api::Host {
             host: self.host_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            commit: weft_control_plane::build::commit(),
+            commit: weft_api::build::commit(),
             state: state.to_owned(),
             pid: Some(std::process::id()),
             uptime_s: Some(self.started.elapsed().as_secs()),

@@ -188,6 +188,7 @@ impl Replica {
                 .collect(),
             entries: Some(copy.entries.values().cloned().collect()),
             beyond: *index,
+            compare: Vec::new(),
         }
     }
 

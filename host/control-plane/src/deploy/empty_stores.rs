@@ -3,6 +3,10 @@
 //! Every host pauses the store's writes, and the check is repeated. If the change does not follow, the writes continue.
 //! Otherwise they fail, and so do the later writes of requests that began with the old links. A host that does not learn the
 //! outcome in time refuses the writes to that store until it does.
+//!
+//! No timer decides that outcome, because a change without a majority can be applied at any later time. The change expects
+//! the key [`HOLDS`] to be unchanged, and a host resumes its writes without a word from that change only after the leader has
+//! rewritten the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +15,24 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{join, join_all, select};
+use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
-use weft_api::{HoldWrites, ops};
+use weft_api::{EndedHolds, HoldWrites, ops};
 use weft_compose::capability::is_single_host;
+use weft_compose::journal::HOLDS;
 use weft_compose::release::{Release, Requirement};
 use weft_compose::{HostName, ProviderName};
-use weft_lattice::control::CommitError::{Storage, Unconfirmed};
-use weft_lattice::control::Index;
+use weft_lattice::control::CommitError::{Closed, Conflict, Storage, Unconfirmed};
+use weft_lattice::control::{Compare, Expected, Index, Transaction};
 use weft_observability::step;
-use weft_observability::trace::step::traced_as;
+use weft_observability::trace::step::{traced, traced_as};
 use weft_providers::emptiness::LeftParts;
 
 use super::left_data::Access;
 use super::{DeployError, Deployer};
 use crate::desired::Desired;
+use crate::events::BY_LATTICE;
 use crate::mesh::LatticeView;
 use crate::progress::Progress;
 
@@ -34,23 +40,34 @@ use crate::progress::Progress;
 const PAUSE_MAX: Duration = Duration::from_secs(9);
 /// The time for pausing the writes and for the second check.
 const CHECK_MAX: Duration = Duration::from_secs(6);
-/// The time for the change that follows the check.
-const COMMIT_MAX: Duration = Duration::from_secs(45);
-/// After this time no change can follow any more, even if the host that made the check has said nothing.
-const HOLD_MAX: Duration = Duration::from_secs(60);
+/// After this time, a host asks the leader to give the change up.
+const HOLD_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The tasks that guard empty stores on this host.
 #[derive(Default)]
 pub(super) struct Holds {
     tasks: JoinSet<()>,
-    /// Tells a hold, which has this id and provider, that its change has been made or given up.
-    ends: BTreeMap<(u32, ProviderName), CancellationToken>,
+    /// Tells a hold, which has this id and provider, the index by which its change has been made or given up.
+    ends: BTreeMap<(u32, ProviderName), Arc<SetOnce<Index>>>,
 }
 
-/// The requests with which all hosts hold their writes. [`Deployer::commit_held`] ends the hold.
+/// All hosts hold their writes. [`Deployer::commit_held`] ends the hold.
 #[derive(Default)]
-pub struct Hold(Vec<HoldWrites>);
+pub struct Hold {
+    requests: Vec<HoldWrites>,
+    /// The condition of the change. It fails if a host may have resumed its writes.
+    pub fence: Option<Compare>,
+}
+
+tokio::task_local! {
+    static FENCE: Compare;
+}
+
+/// The condition of each commit within [`Deployer::commit_held`].
+pub(super) fn fence() -> Option<Compare> {
+    FENCE.try_get().ok()
+}
 
 pub(super) fn refusal(links: &[Access], reason: &str) -> DeployError {
     let providers = BTreeSet::from_iter(links.iter().map(|link| link.provider.as_str()));
@@ -105,6 +122,12 @@ impl Deployer {
         if links.is_empty() {
             return Ok(Hold::default());
         }
+        let written = self.context.record(HOLDS).await?;
+        let fence = Compare {
+            key: HOLDS.to_owned(),
+            expected: written.map_or(Expected::Absent, |entry| Expected::Modified(entry.modified)),
+        };
+
         let progress = self.progress();
         check(self.context.mesh(), &progress.desired, links, false)?;
 
@@ -120,15 +143,25 @@ impl Deployer {
             index: progress.applied.0,
         };
         let providers = BTreeSet::from_iter(links.iter().map(|link| &link.provider));
-        let hold = Hold(providers.into_iter().map(request_for).collect());
+        let hold = Hold {
+            requests: providers.into_iter().map(request_for).collect(),
+            fence: Some(fence),
+        };
         drop(progress);
 
         let checked = async {
-            let until = Instant::now() + CHECK_MAX;
-            let held = traced_as(step!("hold writes"), self.tell_all_hosts(&hold), String::clone);
+            let (until, told) = (Instant::now() + CHECK_MAX, self.runs());
+            let held = traced_as(
+                step!("hold writes"),
+                self.tell_all_hosts(&hold.requests),
+                String::clone,
+            );
             held.await.map_err(|reason| refusal(links, &reason))?;
 
             repeated.await?;
+            if !self.runs().is_subset(&told) {
+                return Err(refusal(links, "a host has started meanwhile: try again"));
+            }
             if Instant::now() > until {
                 return Err(refusal(links, "the check took too long: try again"));
             }
@@ -140,30 +173,76 @@ impl Deployer {
         }
     }
 
+    /// The addresses of the hosts, which change with each start.
+    fn runs(&self) -> BTreeSet<String> {
+        let members = self.context.mesh().map(LatticeView::members).unwrap_or_default();
+        members
+            .iter()
+            .map(|member| member.host.address.to_string())
+            .collect()
+    }
+
     /// Awaits the change for which writes are held, and tells all hosts that it has been made or given up.
     ///
     /// # Errors
-    /// The error of `commit`, or it took so long that the hosts could resume their writes.
+    /// The error of `commit`, or it took so long that a host has resumed its writes.
     pub async fn commit_held<T>(
         &self,
-        mut hold: Hold,
+        Hold { mut requests, fence }: Hold,
         commit: impl Future<Output = Result<T, DeployError>>,
     ) -> Result<T, DeployError> {
-        if hold.0.is_empty() {
+        let Some(fence) = fence else {
             return commit.await;
-        }
-        let committed = timeout(COMMIT_MAX, commit).await;
-        let committed = committed.map_err(|_| Unconfirmed)?;
+        };
+        let committed = FENCE.scope(fence, commit).await;
 
-        // A change that may still be applied keeps the hold until `HOLD_MAX`.
-        if !matches!(committed, Err(DeployError::Commit(Unconfirmed | Storage(_)))) {
-            hold.0.iter_mut().for_each(|request| request.links.clear());
-            drop(self.tell_all_hosts(&hold).await);
+        // If the change may still be applied, the hosts wait for `HOLD_MAX` and then ask the leader.
+        if !matches!(
+            committed,
+            Err(DeployError::Commit(Unconfirmed | Storage(_) | Closed))
+        ) && let Ok((_, index)) = self.control.range("", None, 1).await
+        {
+            for request in &mut requests {
+                (request.links, request.index) = (Vec::new(), index.of_store().0);
+            }
+            drop(self.tell_all_hosts(&requests).await);
         }
-        committed
+
+        committed.map_err(|error| match error {
+            DeployError::Commit(Conflict { key, .. }) if key == HOLDS => DeployError::refused(
+                "the change was not made, because it leaves an empty store, and the pause of that store's writes has ended: try again",
+            ),
+            error => error,
+        })
     }
 
-    async fn tell_all_hosts(&self, Hold(requests): &Hold) -> Result<(), String> {
+    /// Gives up all changes for which writes are held, unless they have been made. Only the leader can do that.
+    ///
+    /// # Errors
+    /// The control store has not confirmed it.
+    pub async fn end_holds(&self) -> Result<EndedHolds, DeployError> {
+        let rewrite = Transaction::by(BY_LATTICE).put(HOLDS, "");
+        let index = traced(step!("end holds"), self.control.commit(rewrite)).await?;
+        Ok(EndedHolds {
+            index: index.of_store().0,
+        })
+    }
+
+    /// Asks the leader to end all holds, until it has done so.
+    async fn end_holds_on_leader(&self) -> Index {
+        loop {
+            let ended = match self.context.mesh().filter(|mesh| !mesh.leads()) {
+                Some(mesh) => timeout(HOLD_MAX, mesh.end_holds_on_leader()).await.ok().flatten(),
+                None => self.end_holds().await.ok(),
+            };
+            match ended {
+                Some(ended) => return Index(ended.index),
+                None => sleep(POLL_INTERVAL * 10).await,
+            }
+        }
+    }
+
+    async fn tell_all_hosts(&self, requests: &[HoldWrites]) -> Result<(), String> {
         let mut others = Vec::new();
         if let Some(mesh) = self.context.mesh() {
             let members = mesh.members();
@@ -203,9 +282,9 @@ impl Deployer {
             .map_err(|_| "the provider's name is invalid")?;
         let key = (request.id, provider.clone());
         let end = self.holds.lock().ends.entry(key).or_default().clone();
-        let ends_on_drop = end.clone().drop_guard();
-        self.holds.lock().ends.retain(|_, end| !end.is_cancelled());
+        self.holds.lock().ends.retain(|_, end| Arc::strong_count(end) > 1);
         if request.links.is_empty() {
+            end.set(Index(request.index)).ok();
             return Ok(());
         }
 
@@ -246,7 +325,12 @@ impl Deployer {
         let left = LeftParts::new(leaving.iter().map(Access::part).collect());
         gate.watch_left(&left);
 
-        let (control, mut progress) = (self.control.clone(), self.context.progress.clone());
+        // The task must not keep itself alive through the deployer's list of holds.
+        let deployer = Self {
+            holds: Arc::default(),
+            ..self.clone()
+        };
+        let mut progress = self.context.progress.clone();
         let mut holds = self.holds.lock();
         while holds.tasks.try_join_next().is_some() {}
         holds.tasks.spawn(async move {
@@ -255,14 +339,11 @@ impl Deployer {
                 |progress: &Progress| !links_in(progress).iter().any(|link| leaving.contains(link));
             let switched = Box::pin(async { drop(switches.wait_for(has_switched).await) });
             let given_up = Box::pin(async move {
-                drop(timeout(HOLD_MAX, end.cancelled()).await);
-                // The change may have been made, although this host has not applied it yet.
-                let index = loop {
-                    match control.range("", None, 1).await {
-                        Ok((_, position)) => break position.of_store(),
-                        Err(_) => sleep(POLL_INTERVAL * 10).await,
-                    }
+                let index = match timeout(HOLD_MAX, end.wait()).await {
+                    Ok(index) => *index,
+                    Err(_) => deployer.end_holds_on_leader().await,
                 };
+                // The change may have been made, although this host has not applied it yet.
                 drop(applies.wait_for(|progress| progress.applied >= index).await);
             });
 
@@ -277,7 +358,7 @@ impl Deployer {
 
             let linked = |progress: &Progress| links_in(progress).iter().map(Access::part).collect();
             left.close_except(linked(&progress.borrow_and_update()));
-            drop((held, ends_on_drop));
+            drop(held);
 
             // A later change can lead back to the store while earlier requests still run.
             let earlier = progress.borrow().reported.lock().replaced.clone();

@@ -74,9 +74,9 @@ impl Confirmer {
     /// Says why `host` does not serve its stores, and what an operator can do.
     pub(crate) fn explanation(&self, host: &str) -> String {
         format!(
-            "{host} has started or resumed, and does not serve this store until it has confirmed that it is still the home \
-             ({}): restore its connection to the controllers; only if they are gone, and the store was not moved or \
-             restored on another host, run `touch {}` on {host}",
+            "{host} has started or resumed, and does not serve this store until it has confirmed that the data has not moved \
+             ({}): restore its connection to the controllers; only if they are gone, and the store was not replaced, moved or \
+             restored elsewhere, run `touch {}` on {host}",
             self.obstacle.lock(),
             self.override_file.display()
         )

@@ -333,8 +333,8 @@ impl Records<'_> {
             .map(|member| (member.details.store.clone().unwrap_or_default(), Index(u64::MAX)));
         let wanted = TakeOver {
             replaced: replaced.collect(),
-            entries: None,
             beyond,
+            ..TakeOver::default()
         };
         let index = store.take_over(wanted).await?;
         let hosts = others.iter().map(|member| member.host.name.clone()).collect();

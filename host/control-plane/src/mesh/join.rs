@@ -41,7 +41,7 @@ use super::{DuplicateHost, LatticeSettings, Mesh, copies};
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::progress::Progress;
-use crate::utilization::Utilization;
+use weft_engine::utilization::Utilization;
 
 /// First wait before a retry; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(500);
@@ -399,7 +399,7 @@ impl Mesh {
             http: links.http.clone(),
             tls_names: links.certificates.as_ref().map(|all| all.names_in_files()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            commit: crate::build::commit(),
+            commit: weft_api::build::commit(),
             applied: if progress.has_started {
                 progress.applied.0
             } else {

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
-use weft_api::{Actors, ApiRequest, ByName, Diagnostics, DiagnosticsQuery, HostFacts, ops};
+use weft_api::{Actors, ApiRequest, ByName, Diagnostics, DiagnosticsQuery, EndedHolds, HostFacts, ops};
 use weft_compose::record::CommandRecord;
 use weft_compose::release::Requirement;
 use weft_compose::{ActorName, ActorRecord, HostName};
@@ -78,6 +78,9 @@ pub trait LatticeView: Send + Sync + 'static {
         path: &'a str,
         body: Bytes,
     ) -> BoxFuture<'a, Result<Bytes, PeerError>>;
+
+    /// The leader's successful response to [`ops::END_HOLDS`].
+    fn end_holds_on_leader(&self) -> BoxFuture<'_, Option<EndedHolds>>;
 }
 
 impl dyn LatticeView {
@@ -233,5 +236,13 @@ impl LatticeView for Mesh {
         body: Bytes,
     ) -> BoxFuture<'a, Result<Bytes, PeerError>> {
         self.peers().request(host, http::Method::POST, path, body).boxed()
+    }
+
+    fn end_holds_on_leader(&self) -> BoxFuture<'_, Option<EndedHolds>> {
+        async {
+            let answer = self.peers().post_to_leader(&ops::END_HOLDS.request()).await;
+            serde_json::from_slice(&answer.ok()?).ok()
+        }
+        .boxed()
     }
 }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use weft_api::{Transfer, TransferStep};
 use weft_capabilities::error_chain;
 use weft_compose::ProviderName;
-use weft_control_plane::shutdown::Shutdown;
+use weft_ingress::shutdown::Shutdown;
 
 use super::refused;
 

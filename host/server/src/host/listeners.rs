@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
-use weft_control_plane::shutdown::Shutdown;
 use weft_ingress::https::{HttpsListener, HttpsRules};
 use weft_ingress::listener::Ingress;
+use weft_ingress::shutdown::Shutdown;
 use weft_ingress::tls::Certificates;
 
 use super::{HostError, Setup};

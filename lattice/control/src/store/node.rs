@@ -838,6 +838,10 @@ impl Node {
             return Ok(Err(CommitError::Unavailable(reason)));
         }
         let txn = state::begin(&self.db)?;
+        if let Some(conflict) = state::Tables::open(&txn)?.conflict(&wanted.compare)? {
+            return Ok(Err(conflict));
+        }
+
         let index = state::take_over(&txn, wanted, self.epoch)?;
         state::set_home(&txn, &self.name)?;
         txn.commit()?;

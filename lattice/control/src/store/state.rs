@@ -16,8 +16,8 @@ use redb::{
 
 use raft::eraftpb::{ConfState, Entry as LogEntry, HardState};
 use weft_lattice::control::{
-    Change, CommitError, EPOCHS_MAX, Entry, Event, Expected, Index, Op, Origin, RANGE_LEN_MAX, REPLACED_MAX,
-    ROW_OVERHEAD, TakeOver, Transaction, is_journal,
+    Change, CommitError, Compare, EPOCHS_MAX, Entry, Event, Expected, Index, Op, Origin, RANGE_LEN_MAX,
+    REPLACED_MAX, ROW_OVERHEAD, TakeOver, Transaction, is_journal,
 };
 
 use super::codec::{MemberChanges, decode_entry, encode_entry};
@@ -812,7 +812,7 @@ impl<'t> Tables<'t> {
         if let Some(answer) = self.first_answer(transaction)? {
             return Ok((answer, None));
         }
-        let (answer, event) = match self.conflict(transaction)? {
+        let (answer, event) = match self.conflict(&transaction.compare)? {
             Some(conflict) => (Err(conflict), None),
             None => {
                 let event = self.change(transaction)?;
@@ -830,8 +830,8 @@ impl<'t> Tables<'t> {
             .map(|row| answer_of(row.value())))
     }
 
-    fn conflict(&self, transaction: &Transaction) -> Result<Option<CommitError>> {
-        for compare in &transaction.compare {
+    pub(super) fn conflict(&self, conditions: &[Compare]) -> Result<Option<CommitError>> {
+        for compare in conditions {
             let found = self
                 .entries
                 .get(compare.key.as_str())?

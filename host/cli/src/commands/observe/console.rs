@@ -23,9 +23,9 @@ use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::sync::OnceCell;
 use weft_api::ops;
-use weft_control_plane::shutdown::Signals;
 use weft_host::admin::transport::problem::Problem;
 use weft_host::admin::transport::server::serve_until;
+use weft_util::Signals;
 
 use self::access::Access;
 use crate::client::admin::{AdminClient, Endpoint, HostArgs, read_body};

@@ -9,7 +9,6 @@ use weft_compose::mount::{Mount, key_of_files};
 use weft_compose::units::size_text;
 use weft_compose::{ActorName, AllowPattern, Limits};
 use weft_control_plane::config::{Config, Deployment};
-use weft_control_plane::shutdown::Signals;
 use weft_engine::component::description::Description;
 use weft_folder::DataDir;
 use weft_host::host::Host;
@@ -19,6 +18,7 @@ use weft_project::app::source::RegistrySettings;
 use weft_project::app::{files, packing};
 use weft_runtime::bindings::context::inherit_stdio;
 use weft_runtime::call::command::{FUNCTION, INTERFACE};
+use weft_util::Signals;
 
 use super::serving::Serving;
 use super::up;

@@ -12,7 +12,6 @@ use weft_compose::units::{duration_text, size_text};
 use weft_compose::{AllowPattern, Limits};
 use weft_control_plane::config::{Config, Deployment, Purpose};
 use weft_control_plane::deploy::BY_COMPONENT;
-use weft_control_plane::shutdown::Signals;
 use weft_engine::component::inspect::{HANDLER, INCOMING_HANDLER};
 use weft_engine::engine;
 use weft_engine::system::raise_open_files;
@@ -26,6 +25,7 @@ use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
 use weft_project::app::files;
 use weft_project::app::manifest_text::ManifestText;
 use weft_runtime::reclaim;
+use weft_util::Signals;
 
 use super::serving::Serving;
 use crate::args::{allow, bytes, duration};

@@ -1,6 +1,7 @@
 //! Deploys, moves, the reconciler and the leader in one process, with scripted hosts and a clock that the test advances.
 
 mod actor_backends;
+mod late_commits;
 mod lattice;
 mod moves;
 mod mysql;

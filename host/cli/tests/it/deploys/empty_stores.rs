@@ -1,10 +1,10 @@
 //! A change may leave an empty store without a flag, but no acknowledged write stays behind in that store.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
-use weft_servers::{Redis, eventually};
+use weft_servers::{Redis, Signal, eventually};
 
 use crate::support::apps::component;
 use crate::support::guests::{BLOB, KV, SQL};
@@ -182,6 +182,53 @@ mod slow {
         hold(&host, 1, &[]).await;
         let is_written = async || host.send("PUT", "/default/key", "kept").await.status == 200;
         eventually("the store takes writes again", is_written).await;
+    }
+
+    #[tokio::test]
+    async fn host_that_hears_nothing_resumes_its_writes_only_after_the_leader_has_answered() {
+        let redis = Redis::start();
+        let lattice = Lattice::of(2).await;
+        let (leader, other) = (&lattice.hosts[0], &lattice.hosts[1]);
+        lattice
+            .deploy(&app("provider: one", &on_redis(&redis, 0), ""))
+            .await;
+        let is_written = async || other.send("PUT", "/default/key", "kept").await.status == 200;
+
+        hold(other, 1, &["default/shop/web default"]).await;
+        leader.freeze();
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_secs(25) {
+            assert!(!is_written().await);
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+
+        leader.signal(Signal::CONT);
+        eventually("the store takes writes again", is_written).await;
+    }
+
+    #[tokio::test]
+    async fn host_that_starts_without_a_controller_does_not_write_to_a_store_that_was_left_meanwhile() {
+        for flags in [&[][..], &["--copy"]] {
+            let redis = Redis::start();
+            let on = |database| app("provider: one", &on_redis(&redis, database), "");
+            let mut lattice = Lattice::of(2).await;
+            lattice.deploy(&on(0)).await;
+            let data = lattice.hosts.pop().unwrap().stop();
+            let leader = &lattice.hosts[0];
+            eventually("the host has left", async || hosts_of(leader).await.len() == 1).await;
+
+            let next = on(1);
+            leader.cli(&[&["deploy", &next.arg()], flags].concat()).await;
+            leader.freeze();
+            let other = Weft::host(&lattice.nats.url(), "h2", &[], data);
+            other.cli_until(&["get", "conditions"], "trust-records").await;
+            assert_ne!(other.send("PUT", "/default/key", "lost").await.status, 200);
+
+            leader.signal(Signal::CONT);
+            let is_written = async || other.send("PUT", "/default/key", "kept").await.status == 200;
+            eventually("the new store takes writes", is_written).await;
+            assert_eq!(leader.get("/default/key").await.text(), "kept");
+        }
     }
 
     #[tokio::test]

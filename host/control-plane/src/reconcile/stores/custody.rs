@@ -86,6 +86,17 @@ impl OpenStores {
             .is_none_or(|confirmer| confirmer.confirmation.is_confirmed())
     }
 
+    /// Returns the reason if a store on a server must stay closed. Actors may have left that store while this host was stopped.
+    pub(super) fn withhold_server(&mut self, record: &ProviderRecord) -> Option<String> {
+        let StoreChecks { host, confirmer } = self.checks.as_ref().filter(|_| record.is_store_on_server())?;
+        let confirmer = confirmer
+            .as_ref()
+            .filter(|confirmer| !confirmer.confirmation.was_confirmed())?;
+
+        self.withheld.unconfirmed.insert(record.name.clone());
+        Some(confirmer.explanation(host))
+    }
+
     fn must_give_up(
         &self,
         desired: &Desired,

@@ -251,6 +251,10 @@ impl OpenStores {
                     Err(reason) => return Ok(Err(ProviderError::refused(record, reason))),
                 };
 
+                if let Some(reason) = self.withhold_server(record) {
+                    return Ok(Err(ProviderError::refused(record, reason)));
+                }
+
                 let folder = self.provider_folder.clone();
                 let opened = if pinned {
                     self.open_store(desired, wanted.record()).await?

@@ -372,6 +372,11 @@ pub(crate) async fn hold_writes(
         .map_err(|reason| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "store", reason))
 }
 
+/// Gives up the changes for which writes are paused, so that a host can resume its writes.
+pub(crate) async fn end_holds(State(admin): State<Admin>) -> Result<Json<api::EndedHolds>, Problem> {
+    Ok(Json(admin.services.deployer.end_holds().await?))
+}
+
 /// Deletes an app.
 pub(crate) async fn delete_app(
     State(admin): State<Admin>,

@@ -185,13 +185,12 @@ pub(crate) async fn import(
     let index = if import.dry_run {
         store.index()
     } else {
-        let entries = Some(entries);
-        let taken = async {
-            store
-                .take_over(TakeOver { entries, ..wanted })
-                .await
-                .map_err(DeployError::Commit)
+        let wanted = TakeOver {
+            entries: Some(entries),
+            compare: Vec::from_iter(hold.fence.clone()),
+            ..wanted
         };
+        let taken = async { store.take_over(wanted).await.map_err(DeployError::Commit) };
         let taken = deployer.commit_held(hold, taken).await;
         let index = taken.map_err(|error| Problem::of_change(&error, ""))?;
         let by = sender.as_str();
@@ -343,8 +342,8 @@ fn take_over<'h>(import: &Import, others: impl Iterator<Item = &'h Details> + Cl
         .filter_map(|host| Some((host.store.clone()?, Index(u64::MAX))));
     TakeOver {
         replaced: [archived].into_iter().chain(given_up).collect(),
-        entries: None,
         beyond: Index(import.index.max(applied.unwrap_or_default())),
+        ..TakeOver::default()
     }
 }
 

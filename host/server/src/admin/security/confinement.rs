@@ -19,10 +19,10 @@ use weft_compose::policy::Kind;
 use weft_compose::{ActorName, AppName, FaultKind, LinkTarget, Manifest, SecretName, SecretRecord};
 use weft_control_plane::deploy::DeployError;
 use weft_control_plane::desired::Desired;
-use weft_control_plane::locks::Locks;
 use weft_control_plane::policy::{Check, totals};
 use weft_control_plane::secret::opened::{name_of, sources_of};
 use weft_engine::digest::Digest;
+use weft_util::Locks;
 
 use super::scope::{Scope, denied};
 use crate::admin::Admin;

@@ -18,9 +18,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::{Accept, TlsAcceptor};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
-use weft_control_plane::shutdown::Shutdown;
 use weft_ingress::io::TimedIo;
 use weft_ingress::panics;
+use weft_ingress::shutdown::Shutdown;
 
 use crate::admin::security::access::Sender;
 

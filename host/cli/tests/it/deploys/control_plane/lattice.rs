@@ -237,6 +237,10 @@ impl LatticeView for ScriptedLattice {
     ) -> BoxFuture<'a, Result<Bytes, PeerError>> {
         panic!("no answer to {path} is scripted")
     }
+
+    fn end_holds_on_leader(&self) -> BoxFuture<'_, Option<weft_api::EndedHolds>> {
+        panic!("no other leader is scripted")
+    }
 }
 
 impl Participation for ScriptedLattice {

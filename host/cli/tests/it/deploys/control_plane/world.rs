@@ -20,7 +20,6 @@ use weft_control_plane::leader::Leader;
 use weft_control_plane::progress::Progress;
 use weft_control_plane::reconcile::{Parts, Reconciler, StoreChecks};
 use weft_control_plane::secret::Vault;
-use weft_control_plane::shutdown::Shutdown;
 use weft_engine::admission::PoolSlots;
 use weft_engine::component::ComponentBytes;
 use weft_engine::component::aot::AotCache;
@@ -33,6 +32,7 @@ use weft_ingress::busy::BusyThreads;
 use weft_ingress::invoke::GuestTasks;
 use weft_ingress::invoker::Invoker;
 use weft_ingress::push::hub::Hub;
+use weft_ingress::shutdown::Shutdown;
 use weft_ingress::triggers::Context;
 use weft_observability::HostMetrics;
 use weft_operations::backup::Backups;
@@ -44,6 +44,7 @@ use weft_runtime::artifact::{Components, Residency};
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::loader::Loader;
 
+use super::late_commits::LateCommits;
 use super::lattice::ScriptedLattice;
 
 /// The interval at which the leader polls.
@@ -55,6 +56,8 @@ const SLOTS: u32 = 100;
 pub(super) struct World {
     pub lattice: Arc<ScriptedLattice>,
     pub deployer: Deployer,
+    /// The control store, as the deployer sees it.
+    pub commits: Arc<LateCommits>,
     pub mover: Mover,
     leader: Leader,
     /// The tasks of the current leader.
@@ -133,8 +136,9 @@ impl World {
             provider_folder: data.providers(),
             http: HttpClient::with(Default::default()),
         };
+        let commits = Arc::new(LateCommits::to(control.clone()));
         let deployer = Deployer::new(
-            control.clone(),
+            commits.clone(),
             components.clone(),
             HostMetrics::default(),
             progress.clone(),
@@ -178,6 +182,7 @@ impl World {
             duties: JoinSet::new(),
             lattice,
             deployer,
+            commits,
             component,
             _holds_clock: holds_clock,
             _stop: stop.drop_guard(),

@@ -1,6 +1,6 @@
 //! The commit from which this program was built.
 //!
-//! The binary sets it at its start. A build script here would rebuild this large crate after every commit.
+//! The binary sets it at its start. A build script here would rebuild most crates after every commit.
 
 use std::sync::OnceLock;
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use weft_engine::admission::PoolSlots;
 use weft_os::clock::process_cpu_time;
+
+use crate::admission::PoolSlots;
 
 /// Utilization is the average of this many samples, one each second: autoscalers ask every 15 s or so.
 const SAMPLES: u32 = 10;
