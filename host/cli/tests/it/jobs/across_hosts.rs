@@ -257,10 +257,19 @@ mod slow {
 
         let nats = Nats::start("");
         let worker = Weft::host(&nats.url(), "h2", &[], copies[0].clone());
-        enqueue(&worker, "name=late").await;
-        // A worker that wrongly claims jobs does so as soon as it is woken.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        worker
+            .cli_until(&["get", "conditions"], "until it has confirmed")
+            .await;
+
         let _controller = Weft::host(&nats.url(), "h1", &["--controller"], copies[1].clone());
+        let is_open = async || {
+            !worker
+                .cli(&["get", "conditions"])
+                .await
+                .contains("until it has confirmed")
+        };
+        eventually("the worker has opened the database", is_open).await;
+        enqueue(&worker, "name=late").await;
         worker.wait_for_log("another lattice owns this queue").await;
         assert_eq!(ran(&worker).await, ["early 1"]);
     }
