@@ -287,7 +287,7 @@ impl Search {
         }
 
         // Django loads its settings, its routes and their views by their names.
-        if source.code.contains("django") {
+        if self.code.packages.contains_key("django") {
             for (_, found) in source.find(&MODULE_IN_STRING) {
                 let is_own = self
                     .roots

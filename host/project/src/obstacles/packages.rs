@@ -193,23 +193,32 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
         }
     }
 
-    if code.imports("django") {
-        check_cache_of_django(subject, obstacles);
+    if code.imports("fastapi_utils fastapi_restful") {
+        check_module(
+            subject,
+            obstacles,
+            r"fastapi_\w+\.tasks\s+import",
+            "repeat_every",
+            SCHEDULES,
+        );
+    }
+
+    // Django's cache is in memory, unless the settings name the only other backend that an actor can reach.
+    let mut sources = code.sources.iter();
+    if code.imports("django") && !sources.any(|source| source.code.contains("backends.db.DatabaseCache")) {
+        let import = r"django\.core(\.cache\s+import|\s+import\s+cache)";
+        check_module(subject, obstacles, import, "django.core.cache", CACHE);
     }
 }
 
-/// Django's cache is in memory, unless the settings name the only other backend that an actor can reach.
-fn check_cache_of_django(subject: &Subject<'_>, obstacles: &mut Obstacles) {
-    let import = pattern(r"\bfrom\s+django\.core(\.cache\s+import|\s+import\s+cache)\b(\s*\([^)]*\))?");
-    let mut sources = subject.code.sources.iter();
-    if sources.any(|source| source.code.contains("backends.db.DatabaseCache")) {
-        return;
-    }
+/// Finds a silent module within a package of Python that works otherwise. `import` matches the code after `from`.
+fn check_module(subject: &Subject<'_>, obstacles: &mut Obstacles, import: &str, name: &str, reason: &str) {
+    let import = pattern(&format!(r"\bfrom\s+{import}\b(\s*\([^)]*\))?"));
 
     for source in &subject.code.sources {
         let imports = source.find(&import);
         for (at, _) in imports.filter(|(_, found)| !source.is_marked(found.get_match().range())) {
-            obstacles.add_silent(source.place(at), "django.core.cache", CACHE);
+            obstacles.add_silent(source.place(at), name, reason);
         }
     }
 }

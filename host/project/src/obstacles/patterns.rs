@@ -127,7 +127,7 @@ const OF_PYTHON: [(Condition, &str, &str); 11] = [
     ),
     (
         Always,
-        r"@repeat_every\b|\bwhile True:\s+(.*\n){0,12}?.*\bsleep\(\s*(\d{2,}|\w+ \*)",
+        r"\bwhile True:\s+(.*\n){0,12}?.*\bsleep\(\s*(\d{2,}|\w+ \*)",
         "a loop in the background does not outlast its request: use the manifest's `schedules`",
     ),
     (

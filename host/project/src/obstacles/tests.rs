@@ -162,6 +162,7 @@ fn package_that_would_silently_do_nothing_fails_the_build_unless_its_import_is_m
         "import apscheduler",
         "import celery",
         "import aiocache",
+        "from fastapi_utils.tasks import repeat_every",
         "import flask_caching",
         "from django.core.cache import cache",
     ];
