@@ -36,7 +36,7 @@ const OF_NODE: [(&str, &str); 16] = [
         "keeps connections in memory: use @weft/sdk/push",
     ),
     (
-        "memory-cache apicache cache-manager @nestjs/cache-manager @fastify/caching",
+        "node-cache lru-cache quick-lru keyv memory-cache apicache cache-manager @nestjs/cache-manager @fastify/caching",
         CACHE,
     ),
     (
@@ -84,7 +84,10 @@ const DRIVERS: [&str; 5] = ["pg", "sqlite3", "better-sqlite3", "mysql", "mysql2"
 
 const OF_PYTHON: [(&str, &str); 14] = [
     ("apscheduler flask_apscheduler schedule", SCHEDULES),
-    ("celery rq arq dramatiq huey taskiq", JOBS),
+    (
+        "celery rq arq dramatiq huey taskiq",
+        "opens sockets, which an actor in Python does not have: use jobs",
+    ),
     (
         "asyncpg databases tortoise",
         "needs asyncpg, which works only as a driver in SQLAlchemy's addresses: use SQLAlchemy or psycopg",
@@ -118,7 +121,7 @@ const OF_PYTHON: [(&str, &str); 14] = [
         "flask_socketio socketio flask_sock",
         "keeps connections in memory: use weft_sdk.push",
     ),
-    ("aiocache", CACHE),
+    ("cachetools aiocache", CACHE),
     (
         "prometheus_client prometheus_flask_exporter prometheus_fastapi_instrumentator django_prometheus starlette_exporter",
         METRICS,

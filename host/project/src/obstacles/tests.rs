@@ -148,7 +148,9 @@ app.register(import("@fastify/rate-limit"), { max: 5 }); // !
 #[test]
 fn package_that_would_silently_do_nothing_fails_the_build_unless_its_import_is_marked() {
     let refusal = |command, file, code: &str| check(command, LINKS, &[(file, code.into())])?.refusal();
-    let of_node = "prom-client cache-manager memory-cache node-cron @nestjs/schedule bullmq".split(' ');
+    let of_node =
+        "prom-client node-cache lru-cache keyv cache-manager memory-cache node-cron @nestjs/schedule bullmq"
+            .split(' ');
     let of_node = of_node.map(|name| {
         (
             NODE,
@@ -160,7 +162,7 @@ fn package_that_would_silently_do_nothing_fails_the_build_unless_its_import_is_m
     let of_python = [
         "import prometheus_client",
         "import apscheduler",
-        "import celery",
+        "import cachetools",
         "import aiocache",
         "from fastapi_utils.tasks import repeat_every",
         "import flask_caching",
@@ -227,8 +229,8 @@ import "node-cron";
         PYTHON,
         r#"
 == shop/main.py
-from celery import (
-    Celery,
+from cachetools import (
+    cached,
 )  # weft: disposable
 import apscheduler  # !
 "#,
