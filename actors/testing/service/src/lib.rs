@@ -113,11 +113,11 @@ async fn answer(request: &Request, name: &str, argument: String) -> Result<Strin
 /// Logs an error as an SDK does.
 fn report_error() -> String {
     let stderr = wasip2::cli::stderr::get_stderr();
-    stderr.check_write().unwrap();
-    stderr.write_zeroes(0).unwrap();
+    stderr.check_write().expect("stderr is open");
+    stderr.write_zeroes(0).expect("stderr is open");
     stderr
         .blocking_write_and_flush(b"{\"level\": \"error\", \"message\": \"no connection\"}\n")
-        .unwrap();
+        .expect("stderr is open");
     "recovered".to_owned()
 }
 

@@ -183,7 +183,7 @@ pub(super) const INCIDENTS: [Incident; 22] = [
         alert: "WeftProviderDown",
         begin: |stage| {
             let url = format!(
-                "postgres://nobody:wrong@127.0.0.1:{}/postgres",
+                "postgres://nobody:wrong@127.0.0.1:{}/weft",
                 stage.shop.postgres.port()
             );
             stage.shop.put_secret("database-url", &url)
