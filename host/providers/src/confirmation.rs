@@ -1,4 +1,4 @@
-//! Whether this host knows that its records name the current stores, and that it is still the home of its own stores.
+//! Whether this host knows that its records are current, so that it may use the stores that they name.
 //!
 //! A host that starts, or that resumes after its process or machine was paused, may have been replaced in the meantime. It
 //! is *unconfirmed* until it has compared its records with the leader's. A host that merely loses its connection stays

@@ -13,7 +13,7 @@ use super::world::World;
 use crate::support::guests::KV;
 use crate::support::{assert_has, guest};
 
-/// A control store that can keep back the next change of links, as controllers without a majority do.
+/// A control store that can keep back the next change of links. Controllers without a majority do the same.
 pub(super) struct LateCommits {
     store: Arc<Store>,
     /// The list exists while changes are kept back.

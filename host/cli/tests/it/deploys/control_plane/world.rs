@@ -56,7 +56,7 @@ const SLOTS: u32 = 100;
 pub(super) struct World {
     pub lattice: Arc<ScriptedLattice>,
     pub deployer: Deployer,
-    /// The control store, as the deployer sees it.
+    /// The control store that the deployer writes to.
     pub commits: Arc<LateCommits>,
     pub mover: Mover,
     leader: Leader,
