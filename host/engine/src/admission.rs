@@ -82,6 +82,7 @@ impl Drop for Permit {
         let Admission { app, slots, .. } = &*self.admission;
         self.admission.give_back(self.slots);
         self.admission.running.free();
+        self.admission.processors.end_call();
         let for_root = self.slots.root > 0 && slots.apps_waiting().load(SeqCst) > 0;
         if for_root || self.admission.waiting() > 0 {
             slots.serve(|queues, answers| {

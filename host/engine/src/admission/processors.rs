@@ -2,10 +2,14 @@
 //!
 //! Guests that compute take turns, so each further one slows down all others, until all of them miss their deadlines. Guests that
 //! wait do not count, and long computations leave room for short calls.
+//!
+//! A call may wait for a server before it computes, so the number of computing guests follows the starts with a delay. Two rules keep
+//! that number from swinging between none and too many. Calls leave the queue at a pace that follows their cost, and a call that ends
+//! lets the next one start.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
@@ -26,6 +30,12 @@ const ALL_MIN: u32 = 8;
 const CONTINUED_MAX: u32 = 256;
 /// Timers are this late, so a call may make up for that much of the previous call's pause.
 const TIMER_DELAY: Duration = Duration::from_millis(2);
+/// Calls leave the queue at most this many times as fast as the threads can serve them, so that a late timer leaves no thread idle.
+const HEADROOM: u32 = 2;
+/// [`Processors::cost_ns`] is an average over about this many calls.
+const AVERAGED_CALLS: u64 = 16;
+/// If no guest has computed for this long, the calls that run only wait, and the pause between starts shrinks.
+const QUIET: Duration = Duration::from_millis(250);
 
 /// The guests of one actor that compute, and its calls that wait for them.
 #[derive(Default)]
@@ -37,19 +47,54 @@ pub(super) struct Processors {
     waiting: AtomicU32,
     /// The share of recent first turns after which their guests went on computing.
     continued: AtomicU32,
-    /// The time for which recent guests have computed.
+    /// The time for which a recent call has computed.
     cost_ns: AtomicU64,
-    /// When the last waiting call has started. The first waiting call holds the lock, and the others follow in their order.
-    last_start: Mutex<Option<Instant>>,
+    /// Whether a guest has computed since the last waiting call has started.
+    has_computed: AtomicBool,
+    /// The calls that have ended while others wait, and that no call has succeeded yet.
+    vacancies: AtomicU32,
+    /// The first waiting call holds the lock, and the others follow in their order.
+    pace: Mutex<Option<Pace>>,
     freed: Notify,
+}
+
+#[derive(Clone, Copy)]
+struct Pace {
+    /// When the last waiting call has started.
+    started: Instant,
+    /// When a waiting call has last noticed a computation.
+    computed: Instant,
 }
 
 impl Processors {
     fn is_free(&self) -> bool {
-        let (all, threads) = (self.all.load(SeqCst), self.threads.load(Relaxed));
-        all == 0
-            || all < ALL_MIN.max(ALL_PER_THREAD * threads)
-                && self.short.load(SeqCst) < SHORT_PER_THREAD * threads
+        let short_max = SHORT_PER_THREAD * self.threads.load(Relaxed);
+        self.all.load(SeqCst) == 0 || self.has_room() && self.short.load(SeqCst) < short_max
+    }
+
+    fn has_room(&self) -> bool {
+        self.all.load(SeqCst) < ALL_MIN.max(ALL_PER_THREAD * self.threads.load(Relaxed))
+    }
+
+    /// Notes the end of a call, whether it has computed or not.
+    #[inline]
+    pub(super) fn end_call(&self) {
+        let waiting = self.waiting.load(Relaxed);
+        if waiting == 0 {
+            return;
+        }
+
+        self.fade_cost(AVERAGED_CALLS);
+        if self.has_room() {
+            self.vacancies
+                .update(SeqCst, SeqCst, |count| waiting.min(count + 1));
+            self.freed.notify_one();
+        }
+    }
+
+    fn fade_cost(&self, divisor: u64) {
+        self.cost_ns
+            .update(Relaxed, Relaxed, |cost| cost - cost / divisor);
     }
 
     /// Whether a guest that has just woken is likely to need more than one turn.
@@ -64,21 +109,27 @@ impl Processors {
     }
 
     async fn wait(&self) {
-        let mut last_start = self.last_start.lock().await;
+        let mut pace = self.pace.lock().await;
 
-        // A call may wait for a server before it computes, so the calls leave the queue no faster than the threads could serve them.
-        let pause = Duration::from_nanos(self.cost_ns.load(Relaxed)) / self.threads.load(Relaxed).max(1);
-        let due = last_start.map_or_else(Instant::now, |last| last + pause);
+        let starts = HEADROOM * self.threads.load(Relaxed).max(1);
+        let pause = Duration::from_nanos(self.cost_ns.load(Relaxed)) / starts;
+        let due = pace.map_or_else(Instant::now, |pace| pace.started + pause);
         if due > Instant::now() {
             sleep_until(due).await;
         }
-        while !self.is_free() {
+        while !(self.is_free() || self.vacancies.load(SeqCst) > 0 && self.has_room()) {
             self.freed.notified().await;
         }
+        self.vacancies
+            .update(SeqCst, SeqCst, |count| count.saturating_sub(1));
 
-        // The estimate fades, because calls that never compute do not correct it.
-        self.cost_ns.update(Relaxed, Relaxed, |cost| cost - cost / 16);
-        *last_start = Some(due.max(Instant::now() - TIMER_DELAY));
+        let (now, has_computed) = (Instant::now(), self.has_computed.swap(false, Relaxed));
+        let computed = pace.filter(|_| !has_computed).map_or(now, |pace| pace.computed);
+        if now - computed >= QUIET {
+            self.fade_cost(4);
+        }
+        let started = due.max(now - TIMER_DELAY);
+        *pace = Some(Pace { started, computed });
     }
 }
 
@@ -87,7 +138,9 @@ struct Waiting<'a>(&'a Admission);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.processors.waiting.fetch_sub(1, SeqCst);
+        if self.0.processors.waiting.fetch_sub(1, SeqCst) == 1 {
+            self.0.processors.vacancies.store(0, SeqCst);
+        }
         self.0.waiting.fetch_sub(1, SeqCst);
     }
 }
@@ -164,6 +217,7 @@ impl Computing {
         }
 
         self.count();
+        self.admission.processors.has_computed.store(true, Relaxed);
         let before = self.streak.unwrap_or_default();
         self.streak = Some(before + time);
         if before < LONG && before + time >= LONG {
@@ -194,14 +248,21 @@ impl Drop for Computing {
     fn drop(&mut self) {
         self.release();
 
+        // While calls wait, the end of each call fades the average, so that calls which never compute count too.
+        let processors = &self.admission.processors;
+        if processors.waiting.load(Relaxed) == 0 {
+            processors.fade_cost(AVERAGED_CALLS);
+        }
         let own = nanos(self.total.min(LONG));
-        let cost = &self.admission.processors.cost_ns;
-        cost.update(Relaxed, Relaxed, |cost| cost - cost / 8 + own / 8);
+        processors.cost_ns.fetch_add(own / AVERAGED_CALLS, Relaxed);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::Semaphore;
+    use tokio::task::JoinSet;
+    use tokio::time::sleep;
     use weft_compose::Limits;
 
     use super::*;
@@ -291,6 +352,69 @@ mod tests {
             .into_iter()
             .flatten()
             .count();
-        assert!((2..=5).contains(&started), "{started}");
+        assert!((2..=8).contains(&started), "{started}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_of_calls_that_only_wait_starts_in_time_after_long_computations() {
+        let admission = admission(1_000);
+        drop(guests(&admission, 50, LONG, true));
+
+        let waits = (0..500).map(|_| admission.wait_for_processor(Duration::MAX));
+        assert!(futures::future::join_all(waits).await.iter().all(Result::is_ok));
+    }
+
+    /// Waits for `delay`, and then computes for `turns` on the simulated `threads`. Returns whether it was admitted.
+    async fn call(admission: Arc<Admission>, threads: Arc<Semaphore>, delay: Duration, turns: u32) -> bool {
+        if !admission.has_processor() && admission.wait_for_processor(Duration::MAX).await.is_err() {
+            return false;
+        }
+        let _permit = admission.admit(true).await.unwrap();
+        sleep(delay).await;
+
+        let mut computing = admission.count_computing(THREADS);
+        for left in (0..turns).rev() {
+            let _thread = threads.acquire().await;
+            sleep(TURN).await;
+            computing.end_turn(TURN, left > 0);
+        }
+        true
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn most_of_the_capacity_is_served_in_time_at_three_times_that_load() {
+        const MEASURED: Duration = Duration::from_secs(4);
+
+        for (delay_ms, turns) in [(0, 30), (20, 10), (100, 10), (100, 30), (300, 30), (100, 80)] {
+            let (admission, threads) = (admission(1_000), Arc::new(Semaphore::new(THREADS as usize)));
+            let (began, per_call) = (Instant::now(), turns * TURN / THREADS);
+            let mut calls = JoinSet::new();
+
+            for at in (0..)
+                .map(|number| number * per_call / 3)
+                .take_while(|at| *at < 2 * MEASURED)
+            {
+                sleep_until(began + at).await;
+                let call = call(
+                    admission.clone(),
+                    threads.clone(),
+                    Duration::from_millis(delay_ms),
+                    turns,
+                );
+                calls.spawn(async move {
+                    let is_served = timeout(Duration::from_secs(2), call).await == Ok(true);
+                    is_served && (MEASURED..2 * MEASURED).contains(&began.elapsed())
+                });
+            }
+
+            let served = calls
+                .join_all()
+                .await
+                .into_iter()
+                .filter(|served| *served)
+                .count();
+            let share = served as f64 / MEASURED.div_duration_f64(per_call);
+            assert!(share >= 0.8, "{share} after {delay_ms} ms with {turns} turns");
+        }
     }
 }
