@@ -12,7 +12,8 @@ use weft_control::Store;
 use weft_lattice::control::messages::{Records, RecordsReply, RecordsRequest};
 use weft_lattice::control::replica::{FollowResult, answer, follow};
 use weft_lattice::control::{
-    Change, ControlStore, Entry, Event, Index, Op, RANGE_LEN_MAX, Relation, Replica, TakeOver, Transaction,
+    Change, CommitError, Compare, ControlStore, Entry, Event, Expected, Index, Op, RANGE_LEN_MAX, Relation,
+    Replica, TakeOver, Transaction,
 };
 use weft_lattice::envelope::Failure;
 
@@ -186,6 +187,31 @@ async fn another_store_is_refused_though_its_index_fits_until_it_takes_the_place
         catch_up(&replica, &first).await,
         Some(first.origin().store.clone())
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn takeover_whose_condition_fails_changes_nothing() {
+    let (_folder, store) = store();
+    put(&store, "fence", b"1").await;
+    let before = all_of(&store).await;
+    let expecting = |key: &str| TakeOver {
+        entries: Some(Vec::new()),
+        compare: vec![Compare {
+            key: key.to_owned(),
+            expected: Expected::Absent,
+        }],
+        ..TakeOver::default()
+    };
+
+    let refused = store.take_over(expecting("fence")).await;
+    assert!(
+        matches!(refused, Err(CommitError::Conflict { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(all_of(&store).await, before);
+
+    store.take_over(expecting("other")).await.unwrap();
+    assert_ne!(all_of(&store).await.0, before.0);
 }
 
 #[tokio::test(start_paused = true)]

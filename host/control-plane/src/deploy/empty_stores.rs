@@ -19,6 +19,7 @@ use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use weft_api::{EndedHolds, HoldWrites, ops};
+use weft_capabilities::Backoff;
 use weft_compose::capability::is_single_host;
 use weft_compose::journal::HOLDS;
 use weft_compose::release::{Release, Requirement};
@@ -42,6 +43,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(9);
 const CHECK_MAX: Duration = Duration::from_secs(6);
 /// After this time, a host asks the leader to give the change up.
 const HOLD_MAX: Duration = Duration::from_secs(20);
+/// The longest pause between two such requests.
+const RETRY_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The tasks that guard empty stores on this host.
@@ -98,8 +101,12 @@ pub(super) fn check(
     let mut records = links
         .iter()
         .filter_map(|link| desired.providers.get(&link.provider));
+    let lost = desired.gone.iter().filter(|(_, gone)| !gone.is_orderly);
     if records.any(|record| !is_single_host(&record.backend))
-        && let Some(host) = mesh.silent_hosts().pop()
+        && let Some(host) = lost
+            .map(|(host, _)| host.to_string())
+            .chain(mesh.silent_hosts())
+            .next()
     {
         let reason = format!("{host} has fallen silent, and may still serve requests");
         return Err(refusal(links, &reason));
@@ -228,8 +235,9 @@ impl Deployer {
         })
     }
 
-    /// Asks the leader to end all holds, until it has done so.
+    /// Asks the leader to end all holds, until it has done so. Only its answer makes the writes safe, so the attempts have no limit.
     async fn end_holds_on_leader(&self) -> Index {
+        let mut backoff = Backoff::new(POLL_INTERVAL, RETRY_MAX);
         loop {
             let ended = match self.context.mesh().filter(|mesh| !mesh.leads()) {
                 Some(mesh) => timeout(HOLD_MAX, mesh.end_holds_on_leader()).await.ok().flatten(),
@@ -237,7 +245,7 @@ impl Deployer {
             };
             match ended {
                 Some(ended) => return Index(ended.index),
-                None => sleep(POLL_INTERVAL * 10).await,
+                None => sleep(backoff.next_pause()).await,
             }
         }
     }
@@ -274,7 +282,7 @@ impl Deployer {
     /// Pauses this host's writes to a provider until the links of `request` have changed, or it is clear that they will not.
     ///
     /// # Errors
-    /// The name is invalid, or running writes did not end in time.
+    /// The name is invalid, the host has yet to open the store, or running writes did not end in time.
     pub async fn hold_writes(&self, request: &HoldWrites) -> Result<(), String> {
         let provider: ProviderName = request
             .provider
@@ -290,6 +298,10 @@ impl Deployer {
 
         self.conditions_at(Index(request.index)).await;
         let before = self.progress();
+        // Such a host could open the store at any moment, without the hold.
+        if before.applied < Index(request.index) || before.withheld.unconfirmed.contains(&provider) {
+            return Err("it is starting or catching up: try again".to_owned());
+        }
         let Some((guard, gate)) = before
             .guards
             .get(&provider)
