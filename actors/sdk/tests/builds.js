@@ -95,7 +95,7 @@ const FAILURES = {
   "const answer = Promise.resolve().then(() => crypto.randomUUID());": /secure random/,
   "const answer = Math.random();": /Math.random/,
   "let answer = 0; globalThis.count = () => answer++;": /`answer` is changed/,
-  "const answer = setInterval(() => {}, 1000);": /timers with a delay/,
+  "const answer = setInterval(() => {}, 1000).unref();": /use the manifest's `schedules`/,
   "const answer = await new Promise((resolve) => setTimeout(resolve, 50));": /timers with a delay/,
   "let answer; try { process.exit(1); } catch {}": /process.exit/,
 };

@@ -25,7 +25,7 @@ function ofJavaScript(main) {
   });
   const [map, code] = outputFiles.map(({ text }) => text);
   const found = lostState({ code, map: SourceMap.of(map), metafile, output: metafile.outputs["build/a.js"] });
-  return [...found.changes, ...found.timers];
+  return [...found.changes, ...found.timers, ...found.loops];
 }
 
 function ofPython() {
@@ -254,17 +254,66 @@ const RULES = {
     MINUTE = 60
     async def expire():
         await asyncio.sleep(5 * MINUTE)
-    async def poll():
-        while True:
-            await asyncio.sleep(5 * MINUTE)
     @app.post("/")
     async def handle(request):
         loop.call_later(61, withdraw)  # !
         asyncio.create_task(expire())  # !
         loop.call_later(MINUTE, withdraw)
         loop.call_later(request.life, withdraw)
-        timer = loop.call_later(5 * MINUTE, withdraw)
-        asyncio.create_task(poll())`,
+        timer = loop.call_later(5 * MINUTE, withdraw)`,
+  ],
+  "work repeats in the background, and belongs to no request": [
+    `== app.js
+    import "limiter";
+    setInterval(sendReminders, 1000); // !
+    const cleaner = setInterval(clean, 1000).unref(); // !
+    setInterval(pruneCache, 1000); // weft: disposable
+    class Mailer { start() { this.timer = setInterval(flush, 1000); } } // !
+    const mailer = new Mailer();
+    app.listen(80, () => mailer.start());
+    let poller;
+    app.post("/", () => {
+      poller ??= setInterval(poll, 1000); // !
+      globalThis.setInterval(poll, 1000).unref(); // !
+    });
+    app.get("/events", (req, res) => {
+      const beat = setInterval(() => res.write("."), 1000);
+      let other;
+      other = setInterval(() => res.write("."), 1000);
+      req.on("close", () => [beat, other].forEach(clearInterval));
+      chart.setInterval(5);
+    });
+    == node_modules/limiter/index.js
+    setInterval(() => {}, 1000);`,
+    `== app.py
+    async def remind():
+        while True:
+            await asyncio.sleep(5)
+    async def until_stopped(stop):
+        while not stop.is_set():
+            await asyncio.sleep(5)
+    async def read(queue):
+        while True:
+            await queue.get()
+    class Mailer:
+        async def flush(self):
+            while self.is_running:
+                await asyncio.sleep(1)
+        def start(self):
+            self.task = asyncio.create_task(self.flush())  # !
+    mailer = Mailer()
+    async def lifespan(app):
+        task = asyncio.create_task(remind())  # !
+        group.start_soon(until_stopped, stop)  # !
+        asyncio.create_task(remind())  # weft: disposable
+        asyncio.create_task(read(queue))
+        mailer.start()
+        yield
+    @app.post("/")
+    async def handle(request):
+        asyncio.ensure_future(remind())  # !
+        asyncio.create_task(until_stopped(request.stop))
+        beat = asyncio.create_task(remind())`,
   ],
   "a name that is assigned many times takes no long search": [
     `== app.js

@@ -1,4 +1,4 @@
-// Finds the timers that are certain to be due after their invocation has ended.
+// Finds the timers and intervals that are meant to outlast their invocation.
 import { above, isFunction, keyOf } from "./syntax.js";
 
 /** @typedef {import("./syntax.js").Node} Node */
@@ -32,15 +32,35 @@ function numberOf(program, node, depth = 0) {
   return typeof node.value === "number" ? node.value : NaN;
 }
 
+/** @type {(program: Program, node: Node, name: string) => boolean} */
+function callsGlobal(program, node, name) {
+  if (node.type !== "CallExpression" || (node.callee.name ?? keyOf(node.callee)) !== name) return false;
+  return !node.callee.object || program.valueOf(node.callee.object) === program.root;
+}
+
+/** @type {(node: Node) => boolean} */
+const isDiscarded = ({ parent }) => parent.type === "ExpressionStatement" || parent.operator === "void";
+
 /**
  * Whether `node` sets a late timer and discards its handle. A timer that settles a promise is awaited instead.
  * @type {(program: Program, node: Node) => boolean}
  */
 export function isLateTimer(program, node) {
-  if (node.type !== "CallExpression" || (node.callee.name ?? keyOf(node.callee)) !== "setTimeout") return false;
-  if (node.callee.object && program.valueOf(node.callee.object) !== program.root) return false;
+  if (!callsGlobal(program, node, "setTimeout")) return false;
 
-  const isDiscarded = node.parent.type === "ExpressionStatement" || node.parent.operator === "void";
   const isAwaited = above(node, isFunction)?.parent.callee?.name === "Promise";
-  return isDiscarded && !isAwaited && numberOf(program, node.arguments[1]) > WAIT_MS_MAX;
+  return isDiscarded(node) && !isAwaited && numberOf(program, node.arguments[1]) > WAIT_MS_MAX;
+}
+
+/**
+ * Whether `node` starts an interval that belongs to no request: the top-level code starts it or keeps its handle, or nothing can clear it.
+ * @type {(program: Program, node: Node, isTopLevel: (node: Node) => boolean) => boolean}
+ */
+export function isBackgroundLoop(program, node, isTopLevel) {
+  if (!callsGlobal(program, node, "setInterval")) return false;
+
+  const handle = node.parent.object === node && keyOf(node.parent) === "unref" ? node.parent.parent : node;
+  const target = handle.parent.type === "AssignmentExpression" ? handle.parent.left : undefined;
+  const keeper = target?.object ? program.valueOf(target.object) : target?.name && program.variableOf(target)?.id;
+  return isTopLevel(node) || isDiscarded(handle) || (Boolean(keeper) && isTopLevel(keeper));
 }

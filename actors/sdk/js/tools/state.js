@@ -1,8 +1,8 @@
 // Fails the build if a request would change the project's top-level state, because the next request would not see that change.
-// A timer that is due after its invocation is such state too.
+// An interval or a timer that is due after its invocation is such state too.
 //
 // tests/state.js has the cases. python/weft_build/state.py applies the same rules.
-import { isLateTimer } from "./late-timers.js";
+import { isBackgroundLoop, isLateTimer } from "./late-timers.js";
 import { BuildError, read } from "./project.js";
 import { Program, above, isClass, isFunction, keyOf } from "./syntax.js";
 
@@ -158,8 +158,8 @@ function isMarked(place) {
 }
 
 /**
- * Describes each variable or object of the top-level code that a request may change, and names the place of each late timer.
- * @type {(bundle: import("./gaps.js").Bundle) => { changes: string[], timers: string[] }}
+ * Describes each variable or object of the top-level code that a request may change, and names the place of each late timer and interval.
+ * @type {(bundle: import("./gaps.js").Bundle) => { changes: string[], timers: string[], loops: string[] }}
  */
 export function lostState(bundle) {
   const program = new Program(bundle);
@@ -197,16 +197,25 @@ export function lostState(bundle) {
   }
 
   const timers = program.nodes.filter((node) => isLateTimer(program, node) && !topLevel.contains(node));
-  // A variable and its container are in one line.
-  return { changes: [...new Map(found.values()).values()], timers: timers.map(placeOf) };
+  const loops = program.nodes.filter((node) => isBackgroundLoop(program, node, (part) => topLevel.contains(part)));
+  return {
+    // A variable and its container are in one line.
+    changes: [...new Map(found.values()).values()],
+    timers: timers.map(placeOf),
+    loops: loops.map(placeOf).filter((place) => place && !place.includes("node_modules/") && !isMarked(place)),
+  };
 }
 
 /** @type {(target: import("./options.js").Target, bundle: import("./gaps.js").Bundle) => void} */
 export function checkState({ actor }, bundle) {
-  const { changes: found, timers } = lostState(bundle);
+  const { changes: found, timers, loops } = lostState(bundle);
   if (timers.length > 0)
     throw new BuildError(
       `${timers[0]}: this timer would never fire, because an invocation waits only for the timers that are due within a minute: use a job with a delay, or a key with a TTL`,
+    );
+  if (loops.length > 0)
+    throw new BuildError(
+      `${loops.slice(0, LISTED_MAX).join(", ")}: this interval would not run between requests: use the manifest's \`schedules\`. If its work may be left out, add the comment \`// ${MARK}\` to its line.`,
     );
   if (found.length === 0) return;
 

@@ -2,6 +2,7 @@
 //
 // A blob store has neither metadata nor conditional writes. A write therefore stores its blob, swaps the entry of the index, and
 // then deletes the former blob. A failure between those steps can leave an unused blob, but never an entry without its blob.
+import { Blob } from "../runtime/web/blob.ts";
 import { bytesOf } from "../runtime/web/body.ts";
 import { viewOf } from "../runtime/web/idl.ts";
 import { toBytes } from "../src/host.ts";

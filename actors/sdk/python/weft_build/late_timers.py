@@ -1,8 +1,9 @@
-"""Finds the timers that are certain to be due after their invocation has ended."""
+"""Finds the timers and loops that are meant to outlast their invocation."""
 
 import ast
 import math
 import operator
+from collections.abc import Callable
 from typing import Any
 
 from .syntax import Program, name_of
@@ -11,6 +12,7 @@ from .syntax import Program, name_of
 WAIT_S_MAX = 60
 # Constants can refer to constants, up to this depth.
 DEPTH_MAX = 12
+STARTERS = ("create_task", "ensure_future", "start_soon")
 OPERATORS = {ast.Mult: operator.mul, ast.Add: operator.add, ast.Sub: operator.sub}
 
 
@@ -45,3 +47,25 @@ def is_late_timer(program: Program, node: ast.AST) -> bool:
         case ast.Expr(value=call):
             return _is_late(program, call, "call_later")
     return False
+
+
+def _is_endless(loop: ast.While) -> bool:
+    ends = any(isinstance(node, ast.Break | ast.Return) for node in ast.walk(loop))
+    return isinstance(loop.test, ast.Constant) and not ends
+
+
+def is_background_loop(program: Program, node: ast.AST, is_top_level: Callable[[ast.AST], bool]) -> bool:
+    """Whether `node` starts a task that sleeps in a loop, and that belongs to no request.
+
+    That is so if the top-level code or a lifespan starts it, or if nothing can end it.
+    """
+    if not isinstance(node, ast.Call) or name_of(node.func) not in STARTERS or not node.args:
+        return False
+
+    task = node.args[0]
+    function = program.value_of(task.func if isinstance(task, ast.Call) else task)
+    parts = ast.walk(function) if isinstance(function, ast.AsyncFunctionDef) else []
+    loops = [part for part in parts if isinstance(part, ast.While) and "sleep" in map(name_of, ast.walk(part))]
+
+    is_discarded = isinstance(program.parents[node], ast.Expr)
+    return bool(loops) and (is_top_level(node) or is_discarded and any(map(_is_endless, loops)))

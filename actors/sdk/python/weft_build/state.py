@@ -1,6 +1,6 @@
 """Fails the build if a request would change top-level state, because the next request would not see that change.
 
-A timer that is due after its invocation is such state too.
+A loop in the background, or a timer that is due after its invocation, is such state too.
 
 tests/state.js has the cases. js/tools/state.js applies the same rules.
 """
@@ -9,7 +9,7 @@ import ast
 from collections import defaultdict
 from pathlib import Path
 
-from .late_timers import is_late_timer
+from .late_timers import is_background_loop, is_late_timer
 from .syntax import GENERATORS, Element, Function, Literal, Program, name_of
 
 MARK = "weft: disposable"
@@ -170,8 +170,10 @@ def _variable_changed_by(program: Program, top_level: TopLevel, node: ast.AST) -
     return node, bindings[0]
 
 
-def lost_state(sources: dict[Path, bytes], roots: list[str], factory: str | None) -> tuple[list[str], list[str]]:
-    """Describes each variable or object of the top-level code that a request may change, and each late timer.
+def lost_state(
+    sources: dict[Path, bytes], roots: list[str], factory: str | None
+) -> tuple[list[str], list[str], list[str]]:
+    """Describes each variable or object of the top-level code that a request may change, each late timer and each loop.
 
     `factory` is the function that creates the app.
     """
@@ -198,17 +200,28 @@ def lost_state(sources: dict[Path, bytes], roots: list[str], factory: str | None
             found.setdefault(state, f"{places[0]}: `{ast.unparse(name)}` is changed at {places[1]}")
 
     timers = [node for node in program.nodes if is_late_timer(program, node) and not top_level.contains(node)]
-    return list(found.values()), ["{}:{}".format(*place_of(node)) for node in timers]
+    loops = [node for node in program.nodes if is_background_loop(program, node, top_level.contains)]
+    return (
+        list(found.values()),
+        ["{}:{}".format(*place_of(node)) for node in timers],
+        ["{}:{}".format(*place_of(node)) for node in loops if not is_marked(node)],
+    )
 
 
 def fault_of(actor: str, sources: dict[str, bytes], roots: list[str], factory: str | None) -> str | None:
     """Returns why the build fails. Call it in a Python that can read all sources that the actor's Python can read."""
-    found, timers = lost_state({Path(file): text for file, text in sources.items()}, roots, factory)
+    found, timers, loops = lost_state({Path(file): text for file, text in sources.items()}, roots, factory)
 
     if timers:
         return (
             f"{timers[0]}: this timer would never fire, because an invocation waits only for the timers that are due "
             "within a minute: use a job with a delay, or a key with a TTL"
+        )
+
+    if loops:
+        return (
+            f"{', '.join(loops[:LISTED_MAX])}: this task's loop would not run between requests: use the manifest's "
+            f"`schedules`. If its work may be left out, add the comment `# {MARK}` to its line."
         )
 
     if listed := "".join(f"\n  - {line}" for line in found[:LISTED_MAX] + ["and others"] * (len(found) > LISTED_MAX)):

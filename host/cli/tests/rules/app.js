@@ -12,7 +12,7 @@ export default {
   async fetch(request) {
     const [path, text] = [new URL(request.url).pathname, await request.text()];
     if (path === "/later") setTimeout(() => console.log(`fired after ${text}`), Number(text));
-    if (path === "/endless") setInterval(() => {}, 10);
+    if (path === "/endless") setInterval(() => {}, 10); // weft: disposable
     if (path === "/request") fetch(text).catch(() => {});
     if (path === "/recover") await fetch(text).catch(console.error);
     if (path === "/ask") await ask(text, request, path);

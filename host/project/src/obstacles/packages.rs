@@ -83,7 +83,10 @@ const ORMS: &str = "sequelize sequelize-typescript typeorm knex";
 const DRIVERS: [&str; 5] = ["pg", "sqlite3", "better-sqlite3", "mysql", "mysql2"];
 
 const OF_PYTHON: [(&str, &str); 14] = [
-    ("apscheduler flask_apscheduler schedule", SCHEDULES),
+    (
+        "apscheduler flask_apscheduler schedule aiocron aioschedule rocketry",
+        SCHEDULES,
+    ),
     (
         "celery rq arq dramatiq huey taskiq",
         "opens sockets, which an actor in Python does not have: use jobs",

@@ -1,15 +1,6 @@
-//! The code that cannot work in an actor: written files, timers, threads, and changes of the schema.
+//! The code that cannot work in an actor: written files, threads, and changes of the schema.
 
-use std::ops::Range;
-use std::sync::LazyLock;
-
-use regex::Regex;
-
-use super::source::Source;
 use super::{Obstacles, Runtime, Subject, pattern};
-
-static ROUTE: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r#"\.(get|post|put|patch|delete|all)\s*(<[^(]*>)?\(\s*['"`]"#));
 
 const WRITES_FILE: &str = "this code writes a file, which an actor cannot: use a blob store, or a database";
 const LOGS_TO_FILE: &str = "this logger writes a file, which an actor cannot: log to the console";
@@ -29,22 +20,15 @@ enum Condition {
     HasNoFiles,
     /// The actor of an existing project has no link for HTTP requests.
     HasNoHttpLink,
-    /// The code is not part of a route's handler.
-    OutsideHandlers,
 }
 
-use Condition::{Always, HasNoFiles, HasNoHttpLink, Imports, OutsideHandlers};
+use Condition::{Always, HasNoFiles, HasNoHttpLink, Imports};
 
-const OF_NODE: [(Condition, &str, &str); 16] = [
+const OF_NODE: [(Condition, &str, &str); 15] = [
     (
         HasNoHttpLink,
         r"(\bawait|\breturn|=>?)\s*fetch\(",
         "fetch needs a link: add `wasi:http/outgoing-handler: { allow: [\"https://HOST\"] }` to the actor's `links`",
-    ),
-    (
-        OutsideHandlers,
-        r"\bsetInterval\s*\(",
-        "an interval does not outlast its request: use the manifest's `schedules`",
     ),
     (
         Imports("fs fs-extra"),
@@ -114,7 +98,7 @@ const OF_NODE: [(Condition, &str, &str); 16] = [
     ),
 ];
 
-const OF_PYTHON: [(Condition, &str, &str); 11] = [
+const OF_PYTHON: [(Condition, &str, &str); 10] = [
     (
         Imports("threading concurrent multiprocessing"),
         r"\b(Thread|Timer|Process|Pool|ProcessPoolExecutor)\(|\.submit\(",
@@ -124,11 +108,6 @@ const OF_PYTHON: [(Condition, &str, &str); 11] = [
         Imports("subprocess"),
         r"\bsubprocess\.\w+\(",
         "an actor cannot start processes: use an external provider",
-    ),
-    (
-        Always,
-        r"\bwhile True:\s+(.*\n){0,12}?.*\bsleep\(\s*(\d{2,}|\w+ \*)",
-        "a loop in the background does not outlast its request: use the manifest's `schedules`",
     ),
     (
         Always,
@@ -176,7 +155,7 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
 
     for (condition, code, text) in rules {
         let applies = match condition {
-            Always | OutsideHandlers => true,
+            Always => true,
             Imports(names) => subject.code.imports(names),
             HasNoHttpLink => subject.build.main.is_some() && !subject.has_link("wasi:http"),
             HasNoFiles => subject.actors.iter().all(|actor| actor.files.is_empty()),
@@ -186,24 +165,11 @@ pub(super) fn check(subject: &Subject<'_>, obstacles: &mut Obstacles) {
         };
 
         for source in &subject.code.sources {
-            let exempt = match condition {
-                OutsideHandlers => handlers(source),
-                _ => Vec::new(),
-            };
-            for (at, _) in source
-                .find(&wanted)
-                .filter(|(at, _)| !exempt.iter().any(|part| part.contains(at)))
-            {
+            for (at, _) in source.find(&wanted) {
                 obstacles.add(source.place(at), (*text).to_owned());
             }
         }
     }
-}
-
-/// The arguments of the calls that define routes in JavaScript.
-fn handlers(source: &Source) -> Vec<Range<usize>> {
-    let starts = source.find(&ROUTE).map(|(_, found)| found.get_match().end() - 1);
-    starts.map(|start| start..source.end_of_brackets(start)).collect()
 }
 
 #[cfg(test)]

@@ -70,21 +70,20 @@ fn only_code_that_the_server_loads_is_checked() {
 import type { Server } from "ws";
 import "./lib/a.js";
 import b from "@/b";
-// require("bullmq"); setInterval(tick)
-const text = "setInterval(tick)" + `${`require("bull")`} é` + /['"/]/.source; const cron = require("cron"); // !
+// require("bullmq"); new Worker(tick)
+const text = "new Worker(tick)" + `${`require("bull")`} é` + /['"/]/.source; const cron = require("cron"); // !
 app.register(autoload, { dir: join(__dirname, "plugins") });
 == lib/a.ts
 import { fork } from "node:child_process"; // !
 == src/b/index.js
-setInterval(tick, 1000); // !
-app.get("/events", (req, res) => setInterval(() => res.write("."), 1000));
+new Worker(tick); // !
 == plugins/deep/c.cjs
 const fs = require("fs");
 fs.writeFileSync("data.json", "{}"); // !
 == plugins/c.test.js
 require("sharp");
 == public/page.js
-setInterval(poll);
+new Worker(poll);
 "#,
     );
 }
@@ -293,7 +292,7 @@ fn the_check_follows_scripts_and_aliases() {
 == server.js
 import "@jobs/tick"; import "#db/schema.js"; import "@other";
 == src/api/jobs/tick.ts
-setInterval(tick); // !
+new Worker(tick); // !
 == app/db/schema.js
 require("pg").query(` // !
   -- the users

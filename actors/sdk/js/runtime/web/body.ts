@@ -1,9 +1,10 @@
 // The body of a request or a response. It becomes a stream only if the app asks for one, because streams are slow.
 import { IncomingBody, type OutgoingBody } from "../wasi/bodies.ts";
 import { defer } from "../wasi/loop.ts";
+import { Blob, FormData, sharing } from "./blob.ts";
 import { encodeForm, parseForm } from "./form-data.ts";
 import { type Headers, add } from "./headers.ts";
-import { STATE, viewOf } from "./idl.ts";
+import { INTERNAL, STATE, viewOf } from "./idl.ts";
 import { givesPieces, isDisturbed, retire, streamFrom, streamOfWhole } from "./streams.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
@@ -256,7 +257,8 @@ export abstract class Body {
     return JSON.parse(decoder.decode(await take(this)));
   }
   async blob(): Promise<Blob> {
-    return new Blob([await take(this)], { type: this.headers.get("content-type") ?? "" });
+    const bytes = await take(this);
+    return sharing(new Blob(INTERNAL, { type: this.headers.get("content-type") ?? "" }), bytes);
   }
   async formData(): Promise<FormData> {
     return parseForm(await take(this), this.headers.get("content-type") ?? "");

@@ -1,5 +1,6 @@
 // Reads and writes the bodies of forms.
-import { spareCopies } from "./streams.ts";
+import { Blob, File, FormData, sharing } from "./blob.ts";
+import { INTERNAL } from "./idl.ts";
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -30,24 +31,21 @@ function parameters(header: string): Map<string, string> {
 // Browsers percent-encode line feeds, carriage returns and double quotes in field names and file names.
 const unescaped = (name: string) => name.replace(/%(0A|0D|22)/g, decodeURIComponent);
 
-/** Returns the value that it has appended. */
-function append(form: FormData, head: string, content: Uint8Array<ArrayBuffer>): string | File {
+function append(form: FormData, head: string, content: Uint8Array<ArrayBuffer>): void {
   const header = (name: string) => head.match(new RegExp(`^${name}:(.*)$`, "im"))?.[1].trim();
   const names = parameters(header("content-disposition") ?? "");
   if (!names.has("name")) throw invalid();
   const encoded = names.get("filename*")?.match(/^utf-8'[^']*'(.*)$/i)?.[1];
   const filename = encoded === undefined ? names.get("filename") : decodeURIComponent(encoded);
   const type = header("content-type") ?? "text/plain";
-  const value = filename === undefined ? decoder.decode(content) : new File([content], unescaped(filename), { type });
-  form.append(unescaped(names.get("name")!), value);
-  return value;
+  const file = filename === undefined ? undefined : sharing(new File(INTERNAL, unescaped(filename), { type }), content);
+  form.append(unescaped(names.get("name")!), file ?? decoder.decode(content));
 }
 
 function parse(bytes: Uint8Array<ArrayBuffer>, boundary?: string): FormData {
   if (!boundary) throw invalid();
   const [delimiter, blankLine, dashes] = [`\r\n--${boundary}`, "\r\n\r\n", "--"].map((text) => encoder.encode(text));
   const form = new FormData();
-  let main: [File, Uint8Array<ArrayBuffer>] | undefined;
   // The first delimiter needs no line break before it.
   let at = startsWith(bytes, delimiter.subarray(2), 0) ? -2 : find(bytes, delimiter, 0);
   if (at === -1) throw invalid();
@@ -55,13 +53,8 @@ function parse(bytes: Uint8Array<ArrayBuffer>, boundary?: string): FormData {
     const [start, headEnd] = [at, find(bytes, blankLine, at)];
     at = find(bytes, delimiter, start);
     if (headEnd < 0 || at < headEnd + 2) throw invalid();
-    const content = bytes.subarray(headEnd + blankLine.length, at);
-    const value = append(form, decoder.decode(bytes.subarray(start, headEnd)), content);
-    if (typeof value !== "string" && 2 * content.length > bytes.length) main = [value, content];
+    append(form, decoder.decode(bytes.subarray(start, headEnd)), bytes.subarray(headEnd + blankLine.length, at));
   }
-
-  // The buffer of the body becomes the copy that the first read of its main file needs.
-  if (main) spareCopies.set(main[0], (bytes.set(main[1]), bytes.buffer.transfer(main[1].length)));
   return form;
 }
 

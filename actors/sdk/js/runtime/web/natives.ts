@@ -1,9 +1,10 @@
 // Corrects the web APIs that remain the engine's own, where they trap or differ from their standards.
 import { define } from "../hooks.ts";
+import { Blob, cloneOf } from "./blob.ts";
 import { EventTarget } from "./events.ts";
 import { STATE } from "./idl.ts";
 
-for (const { name, prototype } of [FormData, URL, URLSearchParams]) define(prototype, Symbol.toStringTag, name);
+for (const { name, prototype } of [URL, URLSearchParams]) define(prototype, Symbol.toStringTag, name);
 
 define(performance, Symbol.toStringTag, "Performance");
 Object.setPrototypeOf(Performance.prototype, EventTarget.prototype);
@@ -21,6 +22,7 @@ for (const convert of [atob, btoa]) {
 
 const clone = structuredClone;
 define(globalThis, "structuredClone", (...args: [unknown]) => {
+  if (args[0] instanceof Blob) return cloneOf(args[0]);
   // The engine would take an object of the SDK for a plain object, and return an empty copy.
   if (STATE in Object(args[0])) throw new DOMException("The object could not be cloned", "DataCloneError");
   try {
@@ -46,16 +48,6 @@ define(
     }
   },
 );
-
-// The engine replaces only the first entry of a name.
-const { set } = FormData.prototype;
-define(FormData.prototype, "set", function (this: FormData, ...args: [string, Blob]) {
-  set.apply(this, args);
-  if (this.getAll(args[0]).length < 2) return;
-  const entries = [...this];
-  for (const [name] of entries) this.delete(name);
-  for (const [name, value] of entries) if (name !== `${args[0]}` || !this.has(name)) this.append(name, value);
-});
 
 // For an empty number in a key, the engine ends the script without an error that could be caught.
 const { importKey } = SubtleCrypto.prototype;
@@ -85,13 +77,12 @@ Object.defineProperty(URL.prototype, "href", {
 });
 
 // The engine takes a prototype for an instance, and traps. Code that inspects objects reads the getters of prototypes.
-for (const { name, prototype } of [Blob, File, FormData, URL, URLSearchParams]) {
+for (const { name, prototype } of [URL, URLSearchParams]) {
   for (const key of Reflect.ownKeys(prototype).filter((key) => key !== "constructor")) {
     for (const [part, native] of Object.entries(Object.getOwnPropertyDescriptor(prototype, key) ?? {})) {
       if (typeof native !== "function") continue;
       function checked(this: unknown, ...args: unknown[]): unknown {
-        if (this === prototype || this === File.prototype)
-          throw new TypeError(`${String(key)} needs an instance of ${name}`);
+        if (this === prototype) throw new TypeError(`${String(key)} needs an instance of ${name}`);
         return native.apply(this, args);
       }
       Reflect.defineProperty(prototype, key, { [part]: checked });

@@ -52,17 +52,3 @@ export function streamOfWhole(load: () => Bytes | Promise<Bytes>): ReadableStrea
     return whole.length > 0 ? whole : undefined;
   });
 }
-
-/** The bytes of some blobs, for their next read. The collector would free a large buffer too late for another one to take its place. */
-export const spareCopies = new WeakMap<Blob, ArrayBuffer>();
-
-const { arrayBuffer } = Blob.prototype;
-define(Blob.prototype, "arrayBuffer", function (this: Blob) {
-  const spare = spareCopies.get(this);
-  spareCopies.delete(this);
-  return spare ? Promise.resolve(spare) : arrayBuffer.call(this);
-});
-
-define(Blob.prototype, "stream", function stream(this: Blob) {
-  return streamOfWhole(async () => new Uint8Array(await this.arrayBuffer()));
-});

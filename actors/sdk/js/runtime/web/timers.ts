@@ -12,15 +12,16 @@ let lastId = 0;
 /** The message for each timer of the top-level code that is still pending at the end of the build. */
 const early = new Map<number, () => void>();
 
-function startEarly(id: number, isImmediate: boolean, fire: () => void): void {
+function startEarly(id: number, delayMs: number, repeats: boolean, fire: () => void): void {
   const [{ place, isPackage }, error] = [caller(), tooEarly("timers with a delay")];
   early.set(id, () => {
-    if (!hooks.hasFinished || !(isPackage || background.has(id))) throw error;
+    // tools/state.js has refused the project's own intervals, unless they are marked.
+    if (!hooks.hasFinished || !(isPackage || repeats || background.has(id))) throw error;
     console.warn(`warning: ${place}: this timer never fires, because top-level code runs during the build`);
   });
   let jobsLeft = JOBS_BEFORE_EARLY_TIMER;
   const wait = (): unknown => (hasEarlyTicks() || jobsLeft-- > 0 ? queueMicrotask(wait) : early.delete(id) && fire());
-  if (isImmediate && id <= EARLY_TIMERS_MAX) wait();
+  if (delayMs <= 1 && !repeats && id <= EARLY_TIMERS_MAX) wait();
 }
 hooks.finishers.push(() => early.forEach((report) => report()));
 
@@ -32,7 +33,7 @@ function start(action: unknown, delay: unknown, args: unknown[], repeats: boolea
     if (repeats) addTimer(id, delayMs, fire);
     Reflect.apply(action, globalThis, args);
   };
-  if (hooks.isBuilding) return (startEarly(id, delayMs <= 1 && !repeats, fire), id);
+  if (hooks.isBuilding) return (startEarly(id, delayMs, repeats, fire), id);
   if (repeats) background.add(id);
   addTimer(id, delayMs, fire);
   return id;

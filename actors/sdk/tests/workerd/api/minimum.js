@@ -167,6 +167,17 @@ const uses = {
       new Blob().size,
     ];
   },
+  async blobsKeepTheirBytes() {
+    const given = Uint8Array.of(97, 98);
+    const blob = new Blob([given]);
+    given[0] = (await blob.bytes())[1] = new Uint8Array(await blob.slice(1).arrayBuffer())[0] = 0;
+
+    const form = new FormData();
+    form.append("a", new File([blob], "first", { type: "a/b" }), "second");
+    const file = (await new Response(form).formData()).get("a");
+    (await file.stream().getReader().read()).value.fill(0);
+    return [await blob.text(), await file.text(), file.name, file.type, file instanceof Blob];
+  },
   async byteReaders({ request }) {
     const [reader, pieces] = [request.body.getReader({ mode: "byob" }), []];
     for (let next; !(next = await reader.read(new Uint8Array(3))).done;) pieces.push(hex(next.value));

@@ -42,7 +42,8 @@ mod languages {
     async fn hono_stores_a_large_form_and_cleans_up_after_a_stopped_stream() {
         let (_project, weft) = serve("js", "app.js", "npm install hono @opentelemetry/api");
 
-        let file = Vec::from_iter((b'a'..=b'z').cycle().take(60_000_000));
+        // Three copies fit into the default memory, but four do not.
+        let file = Vec::from_iter((b'a'..=b'z').cycle().take(75_000_000));
         let head = b"--b\r\ncontent-disposition: form-data; name=\"file\"; filename=\"f\"\r\n\r\n";
         for path in ["/echo", "/store"] {
             let form = request("POST", path).header("content-type", "multipart/form-data; boundary=b");
