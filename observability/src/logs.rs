@@ -41,6 +41,7 @@ const PARTS: [(&str, &[&str]); 4] = [
         "weft_host",
         &[
             "weft_control_plane",
+            "weft_mesh",
             "weft_operations",
             "weft_ingress",
             "weft_runtime",

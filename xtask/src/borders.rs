@@ -65,7 +65,8 @@ const BORDERS: &[(&str, &[&str])] = &[
         "host/ingress",
         &["axum", "clap", "weft-control", "weft-control-plane"],
     ),
-    ("host/control-plane", &["axum", "clap", "weft-operations"]),
+    ("host/control-plane", &["axum", "clap", "weft-mesh"]),
+    ("host/mesh", &["axum", "clap", "weft-operations"]),
     (
         "host/checks",
         &["axum", "clap", "weft-control", "weft-control-plane"],

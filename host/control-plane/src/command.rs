@@ -41,8 +41,8 @@ use self::task::ProcessTask;
 use crate::condition::{Condition, ConditionKind};
 use crate::config::Purpose;
 use crate::desired::Desired;
-use crate::mesh::{LatticeSettings, Mesh};
 use crate::secret::Vault;
+use crate::view::{LatticeSettings, Participation};
 
 /// The target of log lines about the processes of providers begins with this string.
 pub const LOG_TARGET: &str = module_path!();
@@ -61,7 +61,7 @@ const INHERITED_VARIABLES: &[&str] = &["PATH", "LANG", "TZ"];
 pub struct ProviderProcesses {
     host: HostName,
     lattice: LatticeSettings,
-    mesh: Weak<Mesh>,
+    mesh: Weak<dyn Participation>,
     purpose: Purpose,
     /// `weft` itself.
     executable: PathBuf,
@@ -214,15 +214,16 @@ impl ProviderProcesses {
     /// Runs processes on this host, whose programs are in `folder`, with secrets that `vault` opens. Tasks run on the
     /// runtime that this is called on.
     pub fn new(
-        mesh: &Arc<Mesh>,
+        mesh: &Arc<dyn Participation>,
+        lattice: LatticeSettings,
         purpose: Purpose,
         executable: PathBuf,
         folder: Option<PathBuf>,
         vault: Arc<Vault>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            host: mesh.name.clone(),
-            lattice: mesh.settings.clone(),
+            host: mesh.name().clone(),
+            lattice,
             mesh: Arc::downgrade(mesh),
             purpose,
             executable,

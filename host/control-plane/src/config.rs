@@ -15,7 +15,7 @@ use weft_engine::engine::Profile;
 use weft_ingress::IngressLimits;
 use weft_ingress::tls::CertificateFiles;
 
-use crate::mesh::LatticeSettings;
+use crate::view::LatticeSettings;
 
 /// The schema migrations of an app in their order, by provider.
 pub type SchemaFiles = BTreeMap<String, Vec<weft_api::SchemaFile>>;

@@ -82,8 +82,8 @@ use crate::config::Purpose;
 use crate::config::SchemaFiles;
 use crate::desired::{Desired, read_all};
 use crate::events;
-use crate::mesh::LatticeView;
 use crate::progress::Progress;
+use crate::view::LatticeView;
 use weft_util::Locks;
 
 /// Maximum number of attempts to commit a change that conflicts with concurrent changes. Each attempt sees a later

@@ -29,8 +29,8 @@ use self::schedules::RunCounts;
 use crate::deploy::Deployer;
 use crate::desired::Desired;
 use crate::events;
-use crate::mesh::LatticeView;
 use crate::progress::Progress;
+use crate::view::LatticeView;
 
 /// How often a duty polls for changes that send no notification: leadership, other hosts, and the clock.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);

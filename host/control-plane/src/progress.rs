@@ -178,7 +178,7 @@ impl Progress {
     }
 
     /// The names of the actors that are placed on `host`, but do not run there yet.
-    pub(crate) fn pending_actors_of(&self, host: &HostName) -> Vec<String> {
+    pub fn pending_actors_of(&self, host: &HostName) -> Vec<String> {
         let pending = self
             .pending_hosts
             .iter()

@@ -60,10 +60,10 @@ use crate::command::ProviderProcesses;
 use crate::commit_trace;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::mesh::Participation;
 use crate::progress::{NewestBackups, Progress};
 use crate::secret::Vault;
 use crate::secret::opened::OpenSecrets;
+use crate::view::Participation;
 
 /// The first pause before a failed attempt is retried; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(250);

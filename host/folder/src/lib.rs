@@ -12,7 +12,7 @@
 //! artifacts/   components by their digest; see host/runtime/src/artifact.rs
 //! control.redb the control store: what is deployed
 //! records      the copy of the control store on a host that is not a controller
-//! peers        whether the lattice has ever had another host; see host/control-plane/src/mesh/confirm.rs
+//! peers        whether the lattice has ever had another host; see host/mesh/src/confirm.rs
 //! providers/   files of embedded backends, NAMESPACE/APP/NAME
 //! root.key     the root keys of secrets, 0600; --root-key can name another file
 //! admin.token  the token for the admin API over TCP, 0600; only if that is enabled

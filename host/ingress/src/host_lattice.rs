@@ -1,4 +1,4 @@
-//! The view that the workers of queues have of their lattice. [`weft_control_plane::lattice_identity`] implements it.
+//! The view that the workers of queues have of their lattice. [`weft_mesh::lattice_identity`] implements it.
 
 use futures::future::BoxFuture;
 use weft_compose::{ActorName, AppName};

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use weft_authority::jwt;
 use weft_authority::nats_conf::Server;
-use weft_control_plane::mesh::LatticeSettings;
+use weft_control_plane::view::LatticeSettings;
 use weft_lattice::subject::Subjects;
 use weft_lattice::transport::nats::{Auth, Tls};
 use weft_providers::lattice_store::STORES_CREDENTIALS;

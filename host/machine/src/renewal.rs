@@ -1,7 +1,7 @@
 //! Renews the logins of a member, and its list of servers. The member proves its key, so its login may already have expired.
 
 use tokio::sync::watch;
-use weft_control_plane::mesh::LatticeSettings;
+use weft_control_plane::view::LatticeSettings;
 use weft_lattice::transport::nats::User;
 use weft_os::clock::seconds_now;
 

@@ -27,7 +27,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use weft_authority::nats_conf::Server;
 use weft_control_plane::deploy::Deployer;
-use weft_control_plane::mesh::Mesh;
+use weft_mesh::Mesh;
 use weft_os::clock::seconds_now;
 
 use self::leader::Waits;

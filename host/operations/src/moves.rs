@@ -52,8 +52,8 @@ use weft_compose::migration::{
 use weft_compose::record::ProviderRecord;
 use weft_compose::{ProviderName, key};
 use weft_control_plane::deploy::Deployer;
-use weft_control_plane::mesh::LatticeView;
 use weft_control_plane::progress::Progress;
+use weft_control_plane::view::LatticeView;
 use weft_lattice::control::{CommitError, ControlStore, Transaction};
 use weft_observability::step;
 use weft_observability::trace::step::traced_as;

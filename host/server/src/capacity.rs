@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use weft_api::RegionCapacity;
 use weft_compose::placement::Placement;
 use weft_control_plane::desired::Desired;
-use weft_control_plane::mesh::Member;
+use weft_control_plane::view::Member;
 
 use crate::status::HostStatus;
 

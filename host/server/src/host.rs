@@ -25,13 +25,13 @@ use weft_control::Store;
 use weft_control_plane::condition::ConditionKind;
 use weft_control_plane::config::{Config, Deployment, Purpose};
 use weft_control_plane::deploy::{self, BY_COMPONENT, DeployError};
-use weft_control_plane::mesh::{self, FetchFromHosts, Mesh};
 use weft_control_plane::progress::Progress;
 use weft_engine::utilization::Utilization;
 use weft_folder::DataDir;
 use weft_https::AutomaticHttps;
 use weft_ingress::shutdown::Shutdown;
 use weft_machine::Machine;
+use weft_mesh::{FetchFromHosts, Mesh};
 use weft_observability::trace::step::fail;
 use weft_observability::{HostMetrics, Telemetry, step};
 use weft_providers::health::HealthState;
@@ -345,7 +345,7 @@ impl Host {
     }
 
     /// Waits until this host has to stop at once, because an earlier process has its identity.
-    pub async fn duplicate_found(&self) -> mesh::DuplicateHost {
+    pub async fn duplicate_found(&self) -> weft_mesh::DuplicateHost {
         match &self.status.mesh {
             Some(mesh) => mesh.identity().duplicate_found().await,
             None => std::future::pending().await,

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use tokio_util::sync::CancellationToken;
-use weft_control_plane::mesh::Mesh;
 use weft_engine::engine::Engine;
 use weft_engine::utilization::Utilization;
 use weft_ingress::listener::Ingress;
+use weft_mesh::Mesh;
 use weft_runtime::artifact::Components;
 
 /// The state of this host that the monitor and the admin API report.

@@ -27,7 +27,7 @@ use tokio::sync::OnceCell;
 use weft_api::protocol::{DETAIL, STALE};
 use weft_api::{ApiRequest, Empty, JsonLines, Problem, Pushed, Wasm};
 use weft_compose::fault::{Fault, FaultKind, Faults, Span};
-use weft_control_plane::mesh::LatticeSettings;
+use weft_control_plane::view::LatticeSettings;
 use weft_engine::settings::artifact_len_max;
 use weft_folder::{admin_socket, socket_address};
 use weft_observability::trace::CommandSpan;

@@ -23,7 +23,7 @@ use weft_api::protocol::{
 };
 use weft_api::{Operation, Repeat};
 use weft_control_plane::deploy::repeat::RequestId;
-use weft_control_plane::mesh::{LatticeSettings, api_call};
+use weft_control_plane::view::LatticeSettings;
 use weft_ingress::lattice_http::send;
 use weft_lattice::envelope::{Failure as CallFailure, FailureKind, Header, HttpRequest, HttpResponse};
 use weft_lattice::rpc::{Answer, Call, Candidate, Client, Locality, MonotonicClock, Targets};
@@ -32,6 +32,7 @@ use weft_lattice::subject::HOST_NAMESPACE;
 use weft_lattice::subject::{Address, Subject};
 use weft_lattice::transport::Transport;
 use weft_lattice::transport::nats::{NatsTransport, Role};
+use weft_mesh::api_call;
 use weft_runtime::group::GroupClient;
 
 use super::content::Content;

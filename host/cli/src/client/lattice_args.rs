@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
-use weft_control_plane::mesh::LatticeSettings;
+use weft_control_plane::view::LatticeSettings;
 use weft_lattice::subject::Subjects;
 use weft_lattice::transport::nats::{Auth, Tls, login_in};
 

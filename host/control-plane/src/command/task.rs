@@ -131,11 +131,11 @@ impl ProcessTask {
 
         let mut hosts = mesh.serving_hosts().unwrap_or_default();
         hosts.retain(|host, member| {
-            *host != mesh.name && command.is_none_or(|command| command.is_for(host, &member.details.labels))
+            host != mesh.name() && command.is_none_or(|command| command.is_for(host, &member.details.labels))
         });
 
         let asked = futures::stream::iter(hosts.into_keys())
-            .map(|host| async move { mesh.peers().ask(&host, request).await });
+            .map(|host| async move { mesh.view().ask(&host, request).await });
         let mut answers = asked.buffer_unordered(HOSTS_AT_ONCE);
         while let Some(answer) = answers.next().await {
             let mut providers = answer.into_iter().flat_map(|answer| answer.providers);
@@ -372,7 +372,7 @@ impl ProcessTask {
 
     async fn check(&self, run: &str) -> Result<ServedFunctions, CheckError> {
         let mesh = self.commands.mesh.upgrade().filter(|mesh| mesh.is_connected());
-        let external = mesh.and_then(|mesh| mesh.providers().external(&self.name).ok());
+        let external = mesh.and_then(|mesh| mesh.external(&self.name).ok());
         match external.ok_or(CheckError::Disconnected)?.check_run(run).await {
             Ok(checked) => checked.map_err(|reason| {
                 CheckError::Unhealthy(weft_compose::text::one_line(&reason, REASON_LEN_MAX))

@@ -17,9 +17,9 @@ use weft_runtime::snapshot::Snapshot;
 use super::{DeployError, current};
 use crate::config::Purpose;
 use crate::desired::{Desired, read_all};
-use crate::mesh::LatticeView;
 use crate::progress::Progress;
 use crate::secret::Vault;
+use crate::view::LatticeView;
 
 /// The records, the components, the hosts and the servers against which a change is checked.
 #[derive(Clone)]

@@ -34,8 +34,8 @@ use super::left_data::Access;
 use super::{DeployError, Deployer};
 use crate::desired::Desired;
 use crate::events::BY_LATTICE;
-use crate::mesh::LatticeView;
 use crate::progress::Progress;
+use crate::view::LatticeView;
 
 /// How long a host pauses writes if no change arrives. A write waits a little longer than that.
 const PAUSE_MAX: Duration = Duration::from_secs(9);

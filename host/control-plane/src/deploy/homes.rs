@@ -10,7 +10,7 @@ use weft_compose::{FaultKind, HostName, Manifest};
 use super::DeployError;
 use super::regions::AppRegions;
 use crate::desired::Desired;
-use crate::mesh::LatticeView;
+use crate::view::LatticeView;
 
 /// Chooses a home for each provider that needs one and has none yet. The keys are the providers' names in the app.
 pub(super) async fn new_homes(

@@ -12,7 +12,7 @@ use weft_providers::lattice_store::{CatalogEntry, LatticeStore, NO_LATTICE, REPL
 
 use super::{DeployError, Deployer};
 use crate::desired::Desired;
-use crate::mesh::LatticeView;
+use crate::view::LatticeView;
 
 /// How long a deploy waits for JetStream if it changes none of these stores. A rollback must be possible during an outage.
 const UNCHANGED_WAIT: Duration = Duration::from_secs(3);

@@ -19,8 +19,8 @@ use super::regions::AppRegions;
 use super::{Context, DeployError, Deployed, Deployer};
 use crate::condition::ConditionKind;
 use crate::desired::Desired;
-use crate::mesh::LatticeView;
-use crate::mesh::planning::{actors_to_plan, hosts_to_plan, wanted};
+use crate::view::LatticeView;
+use crate::view::planning::{actors_to_plan, hosts_to_plan, wanted};
 
 /// How long the command that places an actor waits until the host runs it. The component may come from another region.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use weft_compose::placement::Placement;
 use weft_compose::{ActorName, HostName, LinkTarget, Manifest, ProviderName};
 
 use crate::desired::Desired;
-use crate::mesh::homes::Homes;
+use crate::view::homes::Homes;
 
 /// The regions of an app after its deploy.
 pub(super) struct AppRegions<'a> {

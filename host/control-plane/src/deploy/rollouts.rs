@@ -24,7 +24,7 @@ use super::{
     surroundings,
 };
 use crate::desired::Desired;
-use crate::mesh::LatticeView;
+use crate::view::LatticeView;
 
 /// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
 const SERVER_WAIT: Duration = Duration::from_secs(3);

@@ -53,7 +53,7 @@ pub enum MigrateError {
     #[error("on {home}, which stores the database: {reason}")]
     OnHome {
         home: HostName,
-        reason: crate::mesh::PeerError,
+        reason: crate::view::PeerError,
     },
     /// The request is invalid, or the records or the database cannot be read.
     #[error("{0}")]

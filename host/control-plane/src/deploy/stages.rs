@@ -37,7 +37,7 @@ use super::{
 };
 use crate::config::Purpose;
 use crate::desired::Desired;
-use crate::mesh::LatticeView;
+use crate::view::LatticeView;
 
 /// A deploy whose components are loaded.
 pub(super) struct Request<'a> {

@@ -97,7 +97,7 @@ pub(super) fn backups_beside_their_data(
         if provider.record().uses_lattice_servers() {
 return manifest.providers.get(to.name())?.record().uses_lattice_servers().then(|| format!("the backups of {name} go to {to} on the same NATS servers, and would be lost with them: choose a store elsewhere")); }
 let is_local = is_single_host(&manifest.providers.get(to.name())?.backend.value);
-        (is_local && home(name) == home(to)).then(|| crate::mesh::homes::backups_beside_their_data(name, to))
+        (is_local && home(name) == home(to)).then(|| crate::view::homes::backups_beside_their_data(name, to))
     });
     warnings.collect()
 }

@@ -14,7 +14,7 @@ use weft_runtime::artifact::lazy::LazyComponent;
 use super::regions::AppRegions;
 use super::{Context, DeployError, DeployOptions, order, stores};
 use crate::desired::Desired;
-use crate::mesh::LatticeView;
+use crate::view::LatticeView;
 
 /// Checks the manifest against its components ([`check::manifest`]) and against what is deployed.
 pub(super) async fn check_manifest(
@@ -144,7 +144,7 @@ pub(super) fn warnings(
     }
     warnings.extend(manifest.providers.iter().filter_map(|(name, provider)| {
         let has_no_host = mesh?.has_no_host(provider.command.as_ref()?);
-        has_no_host.then(|| format!("provider {name}: {}", crate::mesh::NO_HOST_FOR_COMMAND))
+        has_no_host.then(|| format!("provider {name}: {}", crate::view::NO_HOST_FOR_COMMAND))
     }));
     warnings
 }

@@ -12,7 +12,7 @@ use weft_providers::lattice_store::{Catalog, LatticeServers, LatticeStore};
 use super::{DeployError, Deployer};
 use crate::desired::Desired;
 use crate::events;
-use crate::mesh::LatticeView;
+use crate::view::LatticeView;
 
 impl Deployer {
     /// The stores on the lattice's servers, with their users.

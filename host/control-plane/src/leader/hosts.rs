@@ -17,7 +17,7 @@ use weft_lattice::envelope::Standing;
 use weft_os::clock::seconds_now;
 
 use crate::desired::Desired;
-use crate::mesh::{Details, Member};
+use crate::view::{Details, Member};
 
 /// Hosts that disappear within this time count as one failure. A host that is unreachable for longer is assumed dead.
 const RECENT: Duration = Duration::from_mins(5);

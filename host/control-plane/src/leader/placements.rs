@@ -15,8 +15,8 @@ use crate::deploy::DeployError;
 use crate::deploy::placements::plan_record;
 use crate::desired::Desired;
 use crate::events::BY_LATTICE;
-use crate::mesh::homes::Homes;
-use crate::mesh::planning::{actors_to_plan, hosts_to_plan};
+use crate::view::homes::Homes;
+use crate::view::planning::{actors_to_plan, hosts_to_plan};
 
 impl Leader {
     pub(super) async fn place_actors(&self) {

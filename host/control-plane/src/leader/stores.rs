@@ -13,8 +13,8 @@ use weft_lattice::control::{Expected, Transaction};
 use super::{Leader, POLL_INTERVAL};
 use crate::deploy::DeployError;
 use crate::events::BY_LATTICE;
-use crate::mesh::UnrecordedStore;
-use crate::mesh::homes::{home_record, unrecorded_stores};
+use crate::view::UnrecordedStore;
+use crate::view::homes::{home_record, unrecorded_stores};
 
 /// A host's report about the files of one provider.
 struct Report {

@@ -39,8 +39,8 @@ use super::Parts;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::link_fit::Descriptions;
-use crate::mesh::Participation;
 use crate::progress::Progress;
+use crate::view::Participation;
 
 /// The loaded actors of this host.
 pub(super) struct LoadedActors {

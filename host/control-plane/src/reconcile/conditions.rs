@@ -21,8 +21,8 @@ use super::{Parts, RecordingStore, link_subject, store_conditions};
 use crate::command::ProviderProcesses;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::mesh::{Confirmer, Participation};
 use crate::progress::{ConditionSource, NewestBackups, Progress};
+use crate::view::{Confirmer, Participation};
 
 /// The parts of a host whose faults are conditions.
 pub(super) struct LiveConditions {
@@ -112,7 +112,7 @@ impl LiveConditions {
         conditions.extend(faults_of_replicas(mesh, desired));
 
         for (name, since) in mesh.unstarted_providers(desired) {
-            let reason = crate::mesh::NO_HOST_FOR_COMMAND.to_owned();
+            let reason = crate::view::NO_HOST_FOR_COMMAND.to_owned();
             conditions.push(of_provider(ConditionKind::Process, &name, reason).since(since));
         }
 

@@ -31,8 +31,8 @@ use super::scope::{Grants, allowed_links};
 use super::{LoadedActors, LoadedRoutes, OpenStores, Parts, link_subject};
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::mesh::Participation;
 use crate::secret::opened::OpenSecrets;
+use crate::view::Participation;
 
 /// The parts that a snapshot is built from.
 pub(super) struct SnapshotBuilder<'a> {

@@ -10,8 +10,8 @@ use weft_os::clock::seconds_now;
 use weft_providers::custody::{Custody, Trouble};
 use weft_providers::room;
 
-use crate::mesh::{Confirmer, Participation};
 use crate::progress::{NewestBackup, NewestBackups};
+use crate::view::{Confirmer, Participation};
 
 /// A sentence that leads to the scheduled backups of a provider, or nothing if it has none. `to` is the host that should
 /// get the data, if that is not the home.

@@ -38,8 +38,8 @@ use self::replaced::Replaced;
 pub(super) use self::server_checks::ServerChecks;
 use super::Parts;
 use crate::desired::Desired;
-use crate::mesh::{LatticeView, Participation, ServedProvider, store_name};
 use crate::progress::Withheld;
+use crate::view::{LatticeView, Participation, ServedProvider, store_name};
 
 /// A provider with the record that it was opened for.
 type OpenProvider = (ProviderRecord, Arc<Provider>);

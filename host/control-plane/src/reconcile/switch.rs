@@ -1,6 +1,6 @@
 //! Lets requests keep the providers that they began with, on every host that they reach.
 //!
-//! This module decides which snapshots a host keeps for that, and [`crate::mesh::EarlierSnapshots`] keeps them.
+//! This module decides which snapshots a host keeps for that, and [`crate::view::EarlierSnapshots`] keeps them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use weft_runtime::snapshot::Snapshot;
 
 use super::Reconciler;
 use crate::desired::Desired;
-use crate::mesh::earlier::Kept;
+use crate::view::earlier::Kept;
 
 /// The time within which all running hosts have applied a change, so that no further request begins with the old providers.
 const SPREAD_TIME: Duration = Duration::from_secs(5);

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use weft_control_plane::mesh::Mesh;
 use weft_lattice::control::ControlStore as _;
+use weft_mesh::Mesh;
 use weft_observability::step;
 use weft_observability::trace::step::traced;
 use weft_os::clock::seconds_now;

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use weft_compose::HostName;
 use weft_compose::capability::has_files;
 use weft_control_plane::desired::Desired;
-use weft_control_plane::mesh::{Member, Mesh};
+use weft_control_plane::view::Member;
 use weft_lattice::envelope::Standing;
+use weft_mesh::Mesh;
 
 use super::ServerState;
 use super::survey::Report;

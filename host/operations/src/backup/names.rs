@@ -7,7 +7,7 @@
 use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
-use weft_control_plane::lattice_identity::Origins;
+use weft_mesh::lattice_identity::Origins;
 
 /// How long the backups of an earlier store are protected from rotation, which gives an operator time to notice missing
 /// data.

@@ -10,7 +10,8 @@ use weft_api::{
     ApiRequest, BeginBackup, Empty, FetchFile, Op, SendBlocks, Transfer, TransferQuery, TransferStep, ops,
 };
 use weft_compose::{HostName, ProviderName};
-use weft_control_plane::mesh::{Mesh, PeerError};
+use weft_control_plane::view::PeerError;
+use weft_mesh::Mesh;
 
 use super::{Backups, refused};
 

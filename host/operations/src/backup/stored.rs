@@ -14,7 +14,7 @@ use weft_api::StoredBackup;
 use weft_capabilities::blob_store::{CHUNK_LEN_MAX, PAGE_LEN_MAX};
 use weft_capabilities::{BlobError, BlobStore, BlobWriter, Container, Listing, Object, error_chain};
 use weft_compose::ProviderName;
-use weft_control_plane::lattice_identity::Origins;
+use weft_mesh::lattice_identity::Origins;
 
 use super::names::{self, BackupName};
 use super::refused;

@@ -15,7 +15,7 @@ use weft_compose::{AppName, Capability, HostName, Manifest, ProviderName, key, m
 use weft_control_plane::deploy::{DeployError, DeployOptions};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::events::with_event;
-use weft_control_plane::mesh::homes::home_record;
+use weft_control_plane::view::homes::home_record;
 use weft_engine::digest::Digest;
 use weft_lattice::control::{CommitError, Entry, Expected, Index, ReadError, Transaction};
 

@@ -8,7 +8,7 @@ use weft_api::{ByName, Hosts, ops};
 use weft_compose::HostName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::{BackendConfig, MigrationRecord};
-use weft_control_plane::mesh::{LatticeView, Member};
+use weft_control_plane::view::{LatticeView, Member};
 use weft_lattice::control::Index;
 use weft_lattice::envelope::Standing;
 

@@ -6,7 +6,7 @@ use weft_compose::key;
 use weft_compose::migration::{MigrationRecord, Step, report_prefix};
 use weft_compose::record::{AppRecord, ProviderRecord};
 use weft_control_plane::events::with_event;
-use weft_control_plane::mesh::homes::home_record;
+use weft_control_plane::view::homes::home_record;
 use weft_lattice::control::{Expected, Index, Transaction};
 
 /// A record, and the commit that wrote it last.

@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use weft_api::{RecordedParts, RecordingFile, RecordingSummary, ops};
 use weft_compose::{AppName, HostName};
 use weft_control_plane::desired::Desired;
-use weft_control_plane::mesh::Mesh;
 use weft_control_plane::progress::Progress;
+use weft_mesh::Mesh;
 use weft_runtime::tape::Finished;
 use weft_values::recording::format::{FUNCTION, Recording, VERSION};
 

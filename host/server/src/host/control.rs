@@ -9,17 +9,18 @@ use weft_control_plane::command::ProviderProcesses;
 use weft_control_plane::config::Purpose;
 use weft_control_plane::deploy::Clients;
 use weft_control_plane::deploy::Deployer;
-use weft_control_plane::lattice_identity::LatticeIdentity;
 use weft_control_plane::leader::Leader;
-use weft_control_plane::mesh::{Confirmer, CurrentRecords, LatticeView, OwnRecords, follow_while_behind};
 use weft_control_plane::progress::{NewestBackups, Progress};
 use weft_control_plane::reconcile::{Parts, Reconciler, StoreChecks};
 use weft_control_plane::secret::Vault;
+use weft_control_plane::view::{Confirmer, LatticeView, Participation};
 use weft_folder::provenance::FolderProvenance;
 use weft_folder::stored_records;
 use weft_http::{HttpClient, Proxies};
 use weft_ingress::triggers;
 use weft_lattice::control::{ControlStore, Index, Replica};
+use weft_mesh::lattice_identity::LatticeIdentity;
+use weft_mesh::{CurrentRecords, OwnRecords, follow_while_behind};
 use weft_operations::backup::Backups;
 use weft_operations::moves::{Mover, TrackedWriteCopier};
 use weft_operations::recording::Recordings;
@@ -243,7 +244,9 @@ fn start_store_checks(setup: &Setup<'_>, records: &Records) -> Result<StoreParts
     let mut confirmer = None;
     if let Some(mesh) = setup.mesh.as_ref().filter(|_| is_service) {
         let started = Confirmer::new(setup.data.path()).map_err(HostError::PauseWatch)?;
-        setup.shutdown.spawn_until_end(started.clone().run(mesh.clone()));
+        setup
+            .shutdown
+            .spawn_until_end(weft_mesh::keep_confirmed(started.clone(), mesh.clone()));
         confirmer = Some(started);
         if let Records::Store(store, copies) = records {
             stand_in = copies.subscribe();
@@ -273,7 +276,8 @@ fn provider_processes(
         return Ok(None);
     };
     Ok(Some(ProviderProcesses::new(
-        mesh,
+        &(mesh.clone() as Arc<dyn Participation>),
+        mesh.settings.clone(),
         setup.config.purpose,
         std::env::current_exe().map_err(HostError::Executable)?,
         setup.config.commands.clone(),

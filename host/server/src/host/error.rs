@@ -4,10 +4,10 @@ use std::io;
 use std::net::SocketAddr;
 
 use weft_control_plane::deploy::DeployError;
-use weft_control_plane::mesh::JoinError;
 use weft_engine::engine::EngineError;
 use weft_folder::stored_records::RecordsError;
 use weft_ingress::tls::TlsError;
+use weft_mesh::JoinError;
 
 use crate::admin::AdminError;
 

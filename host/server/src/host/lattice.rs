@@ -8,11 +8,11 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use weft_capabilities::Backoff;
 use weft_control::Store;
-use weft_control_plane::mesh::service::{Api, HostService};
-use weft_control_plane::mesh::{self, FollowedReplica, JoinContext, JoinError, Mesh};
 use weft_control_plane::progress::Progress;
 use weft_folder::provenance::FolderProvenance;
 use weft_lattice::control::{ControlStore as _, Index, Replica};
+use weft_mesh::serve::service::{Api, HostService};
+use weft_mesh::{FollowedReplica, JoinContext, JoinError, Mesh};
 
 use super::control::Records;
 use super::guests::Guests;
@@ -135,7 +135,7 @@ impl Joining<'_> {
             path: self.setup.data.records(),
             caught_up,
         };
-        let follow = mesh::follow(self.mesh.clone(), following, shutdown.end.clone());
+        let follow = weft_mesh::follow(self.mesh.clone(), following, shutdown.end.clone());
         shutdown.spawn_essential("the task that replicates the control store", follow);
         let is_serving = self.status.is_serving.clone();
         let caught_up = until_caught_up(catching_up, self.progress.clone(), has_copy);

@@ -11,8 +11,8 @@ use weft_compose::journal::{Outcome, RUNS, RunRecord};
 use weft_compose::{ActorName, AppName, ScheduleName, SubscriptionRecord};
 use weft_control_plane::events;
 use weft_control_plane::groups::OpenGroup;
-use weft_control_plane::mesh::LatticeView as _;
 use weft_control_plane::progress::Progress;
+use weft_control_plane::view::LatticeView as _;
 use weft_observability::metrics::Readings;
 use weft_observability::metrics::catalog::PROBLEM_ACTIVE;
 

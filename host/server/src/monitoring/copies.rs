@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use weft_control_plane::mesh::Mesh;
+use weft_mesh::Mesh;
 use weft_observability::stats::{Counts, Handover, History, RETAINED_S, Sample, Series};
 
 /// The most runs of hosts whose samples are kept, each in up to 1 MB. The run that was heard longest ago gives way.

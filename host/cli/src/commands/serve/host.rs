@@ -8,7 +8,7 @@ use clap::{Args as _, FromArgMatches as _};
 use weft_compose::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};
 use weft_compose::{HostName, Limits};
 use weft_control_plane::config::Config;
-use weft_control_plane::mesh::LatticeSettings;
+use weft_control_plane::view::LatticeSettings;
 use weft_machine::Machine;
 
 use super::serving::Serving;

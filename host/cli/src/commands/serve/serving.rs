@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use weft_compose::units::{duration_text, size_text};
 use weft_compose::{HostName, Limits};
 use weft_control_plane::config::{Config, Deployment, Purpose};
-use weft_control_plane::mesh::LatticeSettings;
+use weft_control_plane::view::LatticeSettings;
 use weft_engine::settings::Thresholds;
 use weft_ingress::IngressLimits;
 use weft_ingress::tls::CertificateFiles;

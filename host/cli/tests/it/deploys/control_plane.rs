@@ -14,7 +14,7 @@ use std::time::Duration;
 use weft_api::ConditionKind;
 use weft_compose::release::{Release, Requirement};
 use weft_compose::rollout::Phase;
-use weft_control_plane::mesh::LatticeView;
+use weft_control_plane::view::LatticeView;
 
 use self::world::{World, store};
 use crate::support::assert_has;

@@ -8,7 +8,6 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::json;
 use weft_api::protocol::{ADDRESS, HOST_TARGET};
-use weft_control_plane::mesh::api_call;
 use weft_ingress::lattice_http::response_of;
 use weft_lattice::envelope::{Failure, Heartbeat};
 use weft_lattice::membership::Standing;
@@ -16,6 +15,7 @@ use weft_lattice::rpc::{Call, Candidate, Client, Invocation, Locality, Monotonic
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::{Address, HOST_NAMESPACE, Subjects};
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
+use weft_mesh::api_call;
 use weft_servers::Nats;
 
 use crate::support::guests::HELLO;
@@ -76,7 +76,7 @@ impl OldHost {
             1,
         );
         let call = Call {
-            interface: weft_control_plane::mesh::service::RECORDS.to_owned(),
+            interface: weft_mesh::serve::service::RECORDS.to_owned(),
             ..api_call(HOST_TARGET, "old")
         };
 

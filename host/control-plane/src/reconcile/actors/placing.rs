@@ -18,8 +18,8 @@ use weft_lattice::envelope::Standing;
 use weft_os::clock::seconds_now;
 
 use crate::desired::Desired;
-use crate::mesh::{Member, Participation};
 use crate::progress::PendingHosts;
+use crate::view::{Member, Participation};
 
 /// How long a host still serves an actor that now runs elsewhere: by then, the other hosts know that too.
 const OLD_PLACEMENT_GRACE: Duration = Duration::from_secs(3);
@@ -485,7 +485,7 @@ mod tests {
             serves: true,
             is_starting: false,
         };
-        let details = crate::mesh::Details {
+        let details = crate::view::Details {
             applied,
             pending_actors: pending_actors.map(|names| names.iter().map(ToString::to_string).collect()),
             ..Default::default()

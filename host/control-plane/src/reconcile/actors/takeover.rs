@@ -18,10 +18,10 @@ use weft_runtime::artifact::Components;
 use weft_runtime::artifact::prepare::Needs;
 
 use crate::desired::Desired;
-use crate::mesh::Participation;
-use crate::mesh::planning::{actors_to_plan, hosts_to_plan};
 use crate::progress::Progress;
 use crate::reconcile::Parts;
+use crate::view::Participation;
+use crate::view::planning::{actors_to_plan, hosts_to_plan};
 
 /// How often the records and the hosts are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

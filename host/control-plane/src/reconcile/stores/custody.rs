@@ -29,8 +29,8 @@ use weft_providers::{Gate, Provider, ProviderError, data_path, has_data, identit
 use super::replaced::is_abandoned;
 use super::{OpenStores, is_same_store, moves};
 use crate::desired::Desired;
-use crate::mesh::Confirmer;
 use crate::progress::Withheld;
+use crate::view::Confirmer;
 
 /// The state of the checks on a host that makes them.
 #[derive(Clone)]

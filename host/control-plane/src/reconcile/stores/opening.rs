@@ -20,8 +20,8 @@ use weft_runtime::snapshot::Snapshot;
 use super::{OpenStores, is_same_store, moves};
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::mesh::ProviderLocation;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
+use crate::view::ProviderLocation;
 
 /// How long the reconciler waits for a database in [`hand_over_jobs`].
 const HAND_OVER_WAIT: Duration = Duration::from_secs(3);

@@ -14,8 +14,8 @@ use weft_compose::capability::standbys;
 use weft_compose::credentials::shown as shown_option;
 use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, ProviderRecord, RouteRecord, Trigger};
 use weft_control_plane::condition::ConditionKind;
-use weft_control_plane::mesh::Member;
 use weft_control_plane::progress::Progress;
+use weft_control_plane::view::Member;
 use weft_lattice::envelope::Standing;
 use weft_operations::moves::Report;
 use weft_providers::health::HealthState;
@@ -656,10 +656,7 @@ pub(super) fn running<'a>(state: &'a Snapshot, name: &weft_compose::ActorName) -
 }
 
 /// The number of copies of a provider's data, if Weft knows it.
-fn replicas(
-    record: &weft_compose::ProviderRecord,
-    mesh: Option<&weft_control_plane::mesh::Mesh>,
-) -> Option<usize> {
+fn replicas(record: &weft_compose::ProviderRecord, mesh: Option<&weft_mesh::Mesh>) -> Option<usize> {
     match LatticeStore::of(record, mesh.map(|mesh| &mesh.servers)) {
         Some(store) => store.servers.survey()?.healthy_replicas(&store.name),
         None if record.capability.is_store() && is_single_host(&record.backend) => Some(1),
@@ -668,10 +665,7 @@ fn replicas(
 }
 
 /// The worst failure that the data of a provider survives.
-fn survives(
-    record: &weft_compose::ProviderRecord,
-    mesh: Option<&weft_control_plane::mesh::Mesh>,
-) -> Option<&'static str> {
+fn survives(record: &weft_compose::ProviderRecord, mesh: Option<&weft_mesh::Mesh>) -> Option<&'static str> {
     match LatticeStore::of(record, mesh.map(|mesh| &mesh.servers)) {
         _ if !record.capability.is_store() && record.backend != "jetstream" => None,
         Some(store) if store.servers.survey()?.healthy_replicas(&store.name)? >= REPLICAS => Some("machine"),

@@ -21,7 +21,7 @@ use weft_capabilities::error_chain;
 use weft_compose::HostName;
 use weft_compose::capability::has_backups;
 use weft_compose::record::ProviderRecord;
-use weft_control_plane::mesh::reach_soon;
+use weft_mesh::reach_soon;
 use weft_operations::backup::{PART_LEN, no_files};
 
 use crate::admin::Admin;

@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use weft_api::{Reset, Restore, TakenOver};
 use weft_capabilities::error_chain;
-use weft_control_plane::mesh::{Mesh, TakeOverError};
+use weft_mesh::{Mesh, TakeOverError};
 
 use super::archive::homes;
 use crate::admin::Admin;

@@ -10,8 +10,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use weft_api::{Controller, ControllerName, Controllers, ReplaceController};
 use weft_control::{Member, NodeId, Role, Status};
-use weft_control_plane::mesh::{Mesh, silence};
 use weft_lattice::envelope::Standing;
+use weft_mesh::{Mesh, silence};
 
 use crate::admin::Admin;
 use crate::admin::security::access::Sender;

@@ -11,7 +11,7 @@ use futures::stream::{self, StreamExt as _};
 use tokio::sync::broadcast::error::RecvError;
 use weft_api::{LogQuery, ops};
 use weft_compose::{ActorName, HostName, ProviderName};
-use weft_control_plane::mesh::Mesh;
+use weft_mesh::Mesh;
 
 use super::traces::IdPattern;
 use crate::admin::Admin;

@@ -17,7 +17,7 @@ use weft_api::{
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::manifest::parse;
 use weft_compose::{AppName, HostName, Manifest};
-use weft_control_plane::mesh::PeerError;
+use weft_control_plane::view::PeerError;
 use weft_observability::trace::InvocationId;
 use weft_operations::recording::is_outdated;
 use weft_values::recording::format::VERSION;
@@ -336,11 +336,7 @@ async fn rehearse_on_other_hosts(admin: &Admin, request: &RehearseHere) -> Vec<R
 }
 
 /// Asks one host to rehearse the manifest, and lists that host as unanswered if the request fails.
-async fn rehearse_on(
-    mesh: &weft_control_plane::mesh::Mesh,
-    host: HostName,
-    request: &RehearseHere,
-) -> Rehearsal {
+async fn rehearse_on(mesh: &weft_mesh::Mesh, host: HostName, request: &RehearseHere) -> Rehearsal {
     // A host that hangs would otherwise be awaited for as long as a rehearsal may take.
     let listing = &ops::LIST_RECORDINGS.query(&RecordingsQuery {
         local: true,

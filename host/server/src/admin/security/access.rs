@@ -16,9 +16,10 @@ use weft_api::protocol::MEMBER;
 use weft_compose::encoding::decode;
 use weft_compose::key;
 use weft_compose::token::{self, Expiry, Member, Role, TokenRecord};
-use weft_control_plane::mesh::{LatticeSettings, Mesh};
+use weft_control_plane::view::LatticeSettings;
 use weft_engine::digest::Digest;
 use weft_lattice::control::ControlStore;
+use weft_mesh::Mesh;
 
 use super::member::{FORWARDER, Proofs};
 use super::revocation::{self, UsedToken};

@@ -6,7 +6,7 @@
 use axum::http::{HeaderMap, HeaderValue};
 use weft_api::protocol::MEMBER;
 use weft_compose::token::Member;
-use weft_control_plane::mesh::LatticeSettings;
+use weft_control_plane::view::LatticeSettings;
 
 /// The header with the proof of the host that has received a request with a token, and has forwarded it.
 pub(crate) const FORWARDER: &str = "weft-forwarder";

@@ -11,8 +11,8 @@ use weft_compose::ActorName;
 use weft_compose::token::{Role, TokenRecord};
 use weft_control_plane::deploy::DeployError;
 use weft_control_plane::events::with_event;
-use weft_control_plane::mesh::NAMESPACE;
 use weft_lattice::control::Transaction;
+use weft_mesh::NAMESPACE;
 
 use super::access::Sender;
 use super::scope::denied;
@@ -108,7 +108,7 @@ pub(crate) async fn report(admin: &Admin, sender: &Sender, access: &DataAccess) 
         return commit(admin, sender, access).await;
     };
     let recorded = async {
-        let reach = weft_control_plane::mesh::reach_soon(&*mesh.controllers().leader().await?).await?;
+        let reach = weft_mesh::reach_soon(&*mesh.controllers().leader().await?).await?;
         let request = Request::post(ops::RECORD_ACCESS.path).header("host", "localhost");
         let mut request = request.body(json!(access).to_string().into()).ok()?;
         sender.add_proofs(request.headers_mut(), &mesh.settings);

@@ -16,8 +16,8 @@ use weft_compose::token::Role;
 use weft_compose::{LinkTarget, Manifest};
 use weft_control_plane::condition::Condition;
 use weft_control_plane::deploy::Deployed;
-use weft_control_plane::mesh::NAMESPACE;
 use weft_control_plane::progress::Progress;
+use weft_mesh::NAMESPACE;
 
 use super::rights::Rights;
 use crate::admin::Admin;

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep};
 use weft_api::protocol::STALE;
 use weft_api::{Applied, AppliedQuery, Operation, RolloutQuery, Rollouts, ops};
 use weft_compose::HostName;
-use weft_control_plane::mesh::Mesh;
 use weft_lattice::envelope::Standing;
+use weft_mesh::Mesh;
 
 use super::problem::{Checked, Problem};
 use crate::admin::Admin;

@@ -20,9 +20,9 @@ use weft_api::protocol::is_for_another_host;
 use weft_api::protocol::{HOST_TARGET, REQUEST_ID};
 use weft_api::{AnsweredBy, Changed, Operation, Repeat};
 use weft_control_plane::deploy::repeat::{RequestId, with_id};
-use weft_control_plane::mesh::{Mesh, api_call, reach_soon};
 use weft_ingress::lattice_http::send;
 use weft_lattice::envelope::{Failure, FailureKind};
+use weft_mesh::{Mesh, api_call, reach_soon};
 use weft_runtime::group::HostGroup;
 
 use super::body;

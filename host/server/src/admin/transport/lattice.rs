@@ -19,11 +19,11 @@ use hyper_util::service::TowerToHyperService;
 use wasmtime_wasi_http::Error;
 use weft_api::protocol::HOST_TARGET;
 use weft_api::{AnsweredBy, Operation};
-use weft_control_plane::mesh::service::Api;
-use weft_control_plane::mesh::{Mesh, api_call};
 use weft_ingress::lattice_http::{HostBody, send};
 use weft_lattice::envelope::Failure;
 use weft_lattice::rpc::Call;
+use weft_mesh::serve::service::Api;
+use weft_mesh::{Mesh, api_call};
 use weft_runtime::group::GroupClient;
 
 use super::forward;

@@ -16,7 +16,8 @@ use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use weft_api::protocol::HOST_TARGET;
 use weft_compose::HostName;
-use weft_control_plane::mesh::{Member, Mesh, NAMESPACE};
+use weft_control_plane::view::Member;
+use weft_mesh::{Mesh, NAMESPACE};
 
 use super::lattice;
 use crate::admin::Admin;

@@ -9,8 +9,8 @@ use futures::StreamExt as _;
 use serde::de::DeserializeOwned;
 use weft_api::ApiRequest;
 use weft_api::protocol::HOST_TARGET;
-use weft_control_plane::mesh::{Mesh, NAMESPACE};
 use weft_lattice::membership::Standing;
+use weft_mesh::{Mesh, NAMESPACE};
 
 use super::lattice;
 use crate::admin::Admin;

@@ -6,7 +6,7 @@ use axum::response::Response;
 use tracing::Instrument as _;
 use weft_api::Operation;
 use weft_api::protocol::DETAIL;
-use weft_control_plane::mesh::NAMESPACE;
+use weft_mesh::NAMESPACE;
 use weft_observability::step;
 use weft_observability::trace::step::{fail, join};
 

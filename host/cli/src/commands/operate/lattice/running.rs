@@ -17,7 +17,7 @@ use weft_api::{
 use weft_authority::jwt::{self, Validity};
 use weft_authority::nats_conf::Server;
 use weft_compose::capability::uses_lattice_servers;
-use weft_control_plane::mesh::LatticeSettings;
+use weft_control_plane::view::LatticeSettings;
 use weft_engine::digest::Digest;
 use weft_lattice::subject::Subjects;
 use weft_lattice::transport::nats::{Auth, Probe, Tls, probe};

@@ -10,9 +10,9 @@ use weft_api::{Changed, Host, Hosts, NamedHost, ops};
 use weft_api::{ConditionKind, Conditions};
 use weft_compose::HostName;
 use weft_compose::release::Release;
-use weft_control_plane::mesh::JoinError;
 use weft_machine::folder::{MemberFolder, Membership};
 use weft_machine::port::{Client, patiently};
+use weft_mesh::JoinError;
 
 use super::join::READY_PATIENCE;
 use super::members::report_wait;

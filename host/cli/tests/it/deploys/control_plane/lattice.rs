@@ -15,11 +15,11 @@ use weft_compose::release::Release;
 use weft_compose::{ActorName, ActorRecord, HostName, ProviderName, ProviderRecord};
 use weft_control_plane::condition::Condition;
 use weft_control_plane::desired::Desired;
-use weft_control_plane::mesh::{
+use weft_control_plane::progress::Progress;
+use weft_control_plane::view::{
     Details, EarlierSnapshots, LatticeView, Member, Participation, PeerError, ProviderLocation,
     ServedProvider,
 };
-use weft_control_plane::progress::Progress;
 use weft_lattice::rpc::Locality;
 use weft_lattice::subject::Address;
 use weft_providers::RemoteUse;
@@ -285,6 +285,10 @@ impl Participation for ScriptedLattice {
 
     fn connection_conditions(&self) -> Vec<Condition> {
         Vec::new()
+    }
+
+    fn is_connected(&self) -> bool {
+        true
     }
 
     fn is_exposed(&self) -> bool {

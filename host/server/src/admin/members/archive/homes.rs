@@ -15,9 +15,9 @@ use weft_compose::record::ProviderRecord;
 use weft_compose::store::StoreRecord;
 use weft_compose::{HostName, ProviderName};
 use weft_control_plane::desired::Desired;
-use weft_control_plane::mesh::Mesh;
-use weft_control_plane::mesh::homes::home_record;
+use weft_control_plane::view::homes::home_record;
 use weft_lattice::control::{Entry, Index};
+use weft_mesh::Mesh;
 use weft_operations::backup::Backups;
 
 /// The files of providers on each host that has answered.
