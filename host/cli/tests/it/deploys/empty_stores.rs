@@ -42,6 +42,10 @@ async fn write_across(host: &Weft, change: impl Future) -> String {
 
 /// Holds the writes through `links` to the store `one`, as the host that makes a change does. No links end the hold.
 async fn hold(host: &Weft, id: u32, links: &[&str]) {
+    assert_has(&try_to_hold(host, id, links).await, "HTTP/1.1 200");
+}
+
+async fn try_to_hold(host: &Weft, id: u32, links: &[&str]) -> String {
     let body = serde_json::json!({ "id": id, "provider": "default/shop/one", "links": links, "index": 0 })
         .to_string();
     let request = format!(
@@ -56,7 +60,7 @@ async fn hold(host: &Weft, id: u32, links: &[&str]) {
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();
-    assert_has(&response, "HTTP/1.1 200");
+    response
 }
 
 #[tokio::test]
@@ -223,12 +227,32 @@ mod slow {
             let other = Weft::host(&lattice.nats.url(), "h2", &[], data);
             other.cli_until(&["get", "conditions"], "trust-records").await;
             assert_ne!(other.send("PUT", "/default/key", "lost").await.status, 200);
+            assert_has(&try_to_hold(&other, 1, &["any"]).await, "it is starting");
 
             leader.signal(Signal::CONT);
             let is_written = async || other.send("PUT", "/default/key", "kept").await.status == 200;
             eventually("the new store takes writes", is_written).await;
             assert_eq!(leader.get("/default/key").await.text(), "kept");
         }
+    }
+
+    #[tokio::test]
+    async fn lost_host_keeps_an_empty_store_in_use_although_the_leader_has_restarted() {
+        let redis = Redis::start();
+        let on = |database| app("provider: one", &on_redis(&redis, database), "");
+        let mut lattice = Lattice::of(2).await;
+        lattice.deploy(&on(0)).await;
+        lattice.hosts[1].freeze();
+        lattice.hosts[0].cli_until(&["get", "hosts"], "gone").await;
+
+        let data = lattice.hosts.remove(0).stop();
+        let leader = Weft::host(&lattice.nats.url(), "h1", &["--controller"], data);
+        let next = on(1);
+        let deploy = ["deploy", &next.arg()];
+        assert_has(&leader.cli_fails(3, &deploy).await, "h2 has fallen silent");
+
+        leader.cli(&["delete", "host", "h2"]).await;
+        leader.cli(&deploy).await;
     }
 
     #[tokio::test]
