@@ -3,9 +3,9 @@
 //! Guests that compute take turns, so each further one slows down all others, until all of them miss their deadlines. Guests that
 //! wait do not count, and long computations leave room for short calls.
 //!
-//! A call may wait for a server before it computes, so the number of computing guests follows the starts with a delay. Two rules keep
-//! that number from swinging between none and too many. Calls leave the queue at a pace that follows their cost, and a call that ends
-//! lets the next one start.
+//! A call may wait for a server before it computes, so the number of computing guests follows the starts with a delay. If the starts
+//! only stopped and resumed, that number would swing between none and too many. Calls therefore leave the queue at the pace that the
+//! threads can serve, and each computing guest slows that pace a little.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -29,9 +29,13 @@ const ALL_MIN: u32 = 8;
 /// The value of [`Processors::continued`] if all recent guests have needed more than one turn.
 const CONTINUED_MAX: u32 = 256;
 /// Timers are this late, so a call may make up for that much of the previous call's pause.
-const TIMER_DELAY: Duration = Duration::from_millis(2);
-/// Calls leave the queue at most this many times as fast as the threads can serve them, so that a late timer leaves no thread idle.
-const HEADROOM: u32 = 2;
+const TIMER_DELAY: Duration = Duration::from_millis(5);
+/// With one computing guest for each thread, the pause between starts matches their cost. This many more double the pause.
+const DOUBLING_PER_THREAD: u32 = 8;
+/// If calls wait before they compute, this many short computations for each thread may bridge the gaps between their arrivals.
+const RESERVE_PER_THREAD: u32 = 16;
+/// The threads must be able to finish that reserve within this time.
+const RESERVE_TIME: Duration = Duration::from_millis(300);
 /// [`Processors::cost_ns`] is an average over about this many calls.
 const AVERAGED_CALLS: u64 = 16;
 /// If no guest has computed for this long, the calls that run only wait, and the pause between starts shrinks.
@@ -51,8 +55,6 @@ pub(super) struct Processors {
     cost_ns: AtomicU64,
     /// Whether a guest has computed since the last waiting call has started.
     has_computed: AtomicBool,
-    /// The calls that have ended while others wait, and that no call has succeeded yet.
-    vacancies: AtomicU32,
     /// The first waiting call holds the lock, and the others follow in their order.
     pace: Mutex<Option<Pace>>,
     freed: Notify,
@@ -68,27 +70,38 @@ struct Pace {
 
 impl Processors {
     fn is_free(&self) -> bool {
-        let short_max = SHORT_PER_THREAD * self.threads.load(Relaxed);
-        self.all.load(SeqCst) == 0 || self.has_room() && self.short.load(SeqCst) < short_max
+        let (all, threads) = (self.all.load(SeqCst), self.threads.load(Relaxed));
+        all == 0
+            || all < ALL_MIN.max(ALL_PER_THREAD * threads)
+                && self.short.load(SeqCst) < SHORT_PER_THREAD * threads
     }
 
-    fn has_room(&self) -> bool {
-        self.all.load(SeqCst) < ALL_MIN.max(ALL_PER_THREAD * self.threads.load(Relaxed))
+    /// Whether the calls wait before they compute, and the computing guests may have ended by then.
+    fn needs_reserve(&self) -> bool {
+        let (all, threads) = (self.all.load(SeqCst), self.threads.load(Relaxed));
+        self.continued.load(Relaxed) < CONTINUED_MAX / 4 * 3
+            && all == self.short.load(SeqCst)
+            && all < RESERVE_PER_THREAD * threads
+            && self.cost() * all < RESERVE_TIME * threads
+    }
+
+    fn cost(&self) -> Duration {
+        Duration::from_nanos(self.cost_ns.load(Relaxed))
+    }
+
+    /// The time between the starts of two waiting calls.
+    fn pause(&self) -> Duration {
+        let threads = self.threads.load(Relaxed).max(1);
+        let doubling = DOUBLING_PER_THREAD * threads;
+        let computing = self.all.load(SeqCst).min(RESERVE_PER_THREAD * threads);
+        self.cost() / threads * (doubling - threads + computing) / doubling
     }
 
     /// Notes the end of a call, whether it has computed or not.
     #[inline]
     pub(super) fn end_call(&self) {
-        let waiting = self.waiting.load(Relaxed);
-        if waiting == 0 {
-            return;
-        }
-
-        self.fade_cost(AVERAGED_CALLS);
-        if self.has_room() {
-            self.vacancies
-                .update(SeqCst, SeqCst, |count| waiting.min(count + 1));
-            self.freed.notify_one();
+        if self.waiting.load(Relaxed) > 0 {
+            self.fade_cost(AVERAGED_CALLS);
         }
     }
 
@@ -111,17 +124,13 @@ impl Processors {
     async fn wait(&self) {
         let mut pace = self.pace.lock().await;
 
-        let starts = HEADROOM * self.threads.load(Relaxed).max(1);
-        let pause = Duration::from_nanos(self.cost_ns.load(Relaxed)) / starts;
-        let due = pace.map_or_else(Instant::now, |pace| pace.started + pause);
+        let due = pace.map_or_else(Instant::now, |pace| pace.started + self.pause());
         if due > Instant::now() {
             sleep_until(due).await;
         }
-        while !(self.is_free() || self.vacancies.load(SeqCst) > 0 && self.has_room()) {
+        while !(self.is_free() || self.needs_reserve()) {
             self.freed.notified().await;
         }
-        self.vacancies
-            .update(SeqCst, SeqCst, |count| count.saturating_sub(1));
 
         let (now, has_computed) = (Instant::now(), self.has_computed.swap(false, Relaxed));
         let computed = pace.filter(|_| !has_computed).map_or(now, |pace| pace.computed);
@@ -138,9 +147,7 @@ struct Waiting<'a>(&'a Admission);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if self.0.processors.waiting.fetch_sub(1, SeqCst) == 1 {
-            self.0.processors.vacancies.store(0, SeqCst);
-        }
+        self.0.processors.waiting.fetch_sub(1, SeqCst);
         self.0.waiting.fetch_sub(1, SeqCst);
     }
 }
@@ -352,7 +359,7 @@ mod tests {
             .into_iter()
             .flatten()
             .count();
-        assert!((2..=8).contains(&started), "{started}");
+        assert!((2..=5).contains(&started), "{started}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -261,9 +261,9 @@ async fn failed_message_handler_is_counted_and_later_messages_are_handled() {
     wait_until_heard(&weft, "/heard/fine", "1 orders.created").await;
     weft.wait_for_log("a message that traps").await;
     weft.wait_for_log("a message that fails").await;
-    let metrics = get(weft.monitor, "/metrics").await.text().to_owned();
     let series = "weft_message_count_total{weft_outcome=\"lost\",weft_actor=\"default/post/reader\"} 2\n";
-    assert!(metrics.contains(series), "{metrics}");
+    let is_counted = async || get(weft.monitor, "/metrics").await.text().contains(series);
+    eventually("both messages count as lost", is_counted).await;
     weft.wait_until_idle().await;
 }
 
