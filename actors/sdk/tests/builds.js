@@ -96,6 +96,7 @@ const FAILURES = {
   "const answer = Math.random();": /Math.random/,
   "let answer = 0; globalThis.count = () => answer++;": /`answer` is changed/,
   "const answer = setInterval(() => {}, 1000).unref();": /use the manifest's `schedules`/,
+  "const every = setInterval; const answer = every(() => {}, 1000);": /use the manifest's `schedules`/,
   "const answer = await new Promise((resolve) => setTimeout(resolve, 50));": /timers with a delay/,
   "let answer; try { process.exit(1); } catch {}": /process.exit/,
 };

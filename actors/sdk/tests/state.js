@@ -239,6 +239,7 @@ const RULES = {
   "a request sets a timer of more than a minute, and discards its handle": [
     `== app.js
     const MINUTE = 60 * 1000, config = { life: 5 * MINUTE };
+    setTimeout(expire, config.life); // !
     process.on("SIGTERM", () => { setTimeout(exit, 2 * MINUTE); });
     app.post("/", async (req) => {
       setTimeout(expire, 60_001); // !
@@ -268,6 +269,13 @@ const RULES = {
     setInterval(sendReminders, 1000); // !
     const cleaner = setInterval(clean, 1000).unref(); // !
     setInterval(pruneCache, 1000); // weft: disposable
+    setInterval(() => {
+      pruneCache();
+    }, 1000); // weft: disposable
+    app.addHook("onReady", () => { const timer = setInterval(clean, 1000); }); // !
+    async function work() { while (true) await sleep(1000); } // !
+    async function connect() { for (;;) if (await isUp()) return; }
+    connect().then(work);
     class Mailer { start() { this.timer = setInterval(flush, 1000); } } // !
     const mailer = new Mailer();
     app.listen(80, () => mailer.start());
@@ -292,6 +300,8 @@ const RULES = {
     async def until_stopped(stop):
         while not stop.is_set():
             await asyncio.sleep(5)
+    async def indirectly():
+        await remind()
     async def read(queue):
         while True:
             await queue.get()
@@ -306,6 +316,10 @@ const RULES = {
         task = asyncio.create_task(remind())  # !
         group.start_soon(until_stopped, stop)  # !
         asyncio.create_task(remind())  # weft: disposable
+        asyncio.create_task(
+            remind()
+        )  # weft: disposable
+        jobs = asyncio.gather(read(queue), indirectly())  # !
         asyncio.create_task(read(queue))
         mailer.start()
         yield
@@ -313,6 +327,11 @@ const RULES = {
     async def handle(request):
         asyncio.ensure_future(remind())  # !
         asyncio.create_task(until_stopped(request.stop))
+        app.state.task = asyncio.create_task(remind())  # !
+    @app.get("/ready")
+    async def ready(request):
+        async with create_task_group() as group:
+            group.start_soon(remind)
         beat = asyncio.create_task(remind())`,
   ],
   "a name that is assigned many times takes no long search": [

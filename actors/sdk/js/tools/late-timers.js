@@ -35,7 +35,8 @@ function numberOf(program, node, depth = 0) {
 /** @type {(program: Program, node: Node, name: string) => boolean} */
 function callsGlobal(program, node, name) {
   if (node.type !== "CallExpression" || (node.callee.name ?? keyOf(node.callee)) !== name) return false;
-  return !node.callee.object || program.valueOf(node.callee.object) === program.root;
+  const { object } = node.callee;
+  return !object || object.name === "timers" || program.valueOf(object) === program.root;
 }
 
 /** @type {(node: Node) => boolean} */
@@ -52,15 +53,41 @@ export function isLateTimer(program, node) {
   return isDiscarded(node) && !isAwaited && numberOf(program, node.arguments[1]) > WAIT_MS_MAX;
 }
 
+/** @type {(node: Node) => boolean} Whether Fastify or Hono runs `node` when the server starts. */
+function isInStartUpHook(node) {
+  const hook = above(node, isFunction);
+  const { callee, arguments: [first] = [] } = hook?.parent ?? {};
+  const name = callee?.name ?? (callee && keyOf(callee));
+  if (name === "addHook") return /^on(Listen|Ready)$/.test(first?.value);
+  return name === "serve" ? first !== hook : ["fp", "fastifyPlugin"].includes(name);
+}
+
+/** @type {(program: Program, node: Node) => boolean} Whether `node` is a loop that waits in each round, and has no exit. */
+function waitsForever(program, node) {
+  if (!/^(While|For)Statement$/.test(node.type) || (node.test && !node.test.value)) return false;
+
+  const parts = program.nodes.filter(({ start, end }) => start >= node.start && end <= node.end);
+  const has = (/** @type {RegExp} */ type) => parts.some((part) => type.test(part.type));
+  return has(/^Await/) && !has(/^(Break|Return|Throw|Yield)/);
+}
+
 /**
- * Whether `node` starts an interval that belongs to no request: the top-level code starts it or keeps its handle, or nothing can clear it.
+ * Whether `node` repeats work that belongs to no request. That is an endless loop of the top-level code, or an interval that such code
+ * starts or keeps, or that nothing can clear.
  * @type {(program: Program, node: Node, isTopLevel: (node: Node) => boolean) => boolean}
  */
 export function isBackgroundLoop(program, node, isTopLevel) {
-  if (!callsGlobal(program, node, "setInterval")) return false;
+  if (!callsGlobal(program, node, "setInterval")) return waitsForever(program, node) && isTopLevel(node);
 
   const handle = node.parent.object === node && keyOf(node.parent) === "unref" ? node.parent.parent : node;
   const target = handle.parent.type === "AssignmentExpression" ? handle.parent.left : undefined;
   const keeper = target?.object ? program.valueOf(target.object) : target?.name && program.variableOf(target)?.id;
-  return isTopLevel(node) || isDiscarded(handle) || (Boolean(keeper) && isTopLevel(keeper));
+  const canClear = program.nodes.some((other) => /^clear(Interval|Timeout)$/.test(other.name));
+  return (
+    isTopLevel(node) ||
+    isInStartUpHook(node) ||
+    isDiscarded(handle) ||
+    !canClear ||
+    (Boolean(keeper) && isTopLevel(keeper))
+  );
 }

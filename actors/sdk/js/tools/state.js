@@ -148,13 +148,13 @@ function isLazy(assignment, calls, textOf) {
 }
 
 /**
- * Whether the line `place` of a source, or a comment directly above it, has the mark.
- * @type {(place: string) => boolean}
+ * Whether the line `place` of a source, the `count - 1` lines after it, or a comment directly above it, has the mark.
+ * @type {(place: string, count?: number) => boolean}
  */
-function isMarked(place) {
+function isMarked(place, count = 1) {
   const [, file, number] = /(.*):(\d+)$/.exec(place) ?? [];
-  const [before = "", line = ""] = ["", ...read(file).split(/\r\n?|\n/)].slice(Number(number) - 1);
-  return line.includes(MARK) || (before.includes(MARK) && /^\s*(\/\/|\/?\*)/.test(before));
+  const [before = "", ...lines] = ["", ...read(file).split(/\r\n?|\n/)].slice(Number(number) - 1);
+  return lines.slice(0, count).join("").includes(MARK) || (before.includes(MARK) && /^\s*(\/\/|\/?\*)/.test(before));
 }
 
 /**
@@ -192,17 +192,24 @@ export function lostState(bundle) {
     const place = placeOf(isOfField ? node : state);
     const declared = state.parent?.type === "VariableDeclarator" ? state.parent.id : undefined;
     const marked = [place, placeOf(node), ...(variable ? [placeOf(variable)] : [])];
-    if (place && !place.includes("node_modules/") && !marked.filter(Boolean).some(isMarked))
+    if (place && !place.includes("node_modules/") && !marked.filter(Boolean).some((one) => isMarked(one)))
       found.set(state, [place, `${place}: \`${textOf(declared ?? name)}\` is changed at ${placeOf(node)}`]);
   }
 
-  const timers = program.nodes.filter((node) => isLateTimer(program, node) && !topLevel.contains(node));
-  const loops = program.nodes.filter((node) => isBackgroundLoop(program, node, (part) => topLevel.contains(part)));
+  const timers = program.nodes.filter(
+    (node) => isLateTimer(program, node) && !(runnerOf(node) && topLevel.contains(node)),
+  );
+  const loops = program.nodes.filter((node) => {
+    if (!isBackgroundLoop(program, node, (part) => topLevel.contains(part))) return false;
+    const [first, last] = [node, node.arguments?.at(-1) ?? node].map(placeOf);
+    const count = Number(last.split(":").at(-1)) - Number(first.split(":").at(-1)) + 1;
+    return Boolean(first) && !first.includes("node_modules/") && !isMarked(first, Math.max(count || 1, 1));
+  });
   return {
     // A variable and its container are in one line.
     changes: [...new Map(found.values()).values()],
     timers: timers.map(placeOf),
-    loops: loops.map(placeOf).filter((place) => place && !place.includes("node_modules/") && !isMarked(place)),
+    loops: loops.map(placeOf),
   };
 }
 
@@ -215,7 +222,7 @@ export function checkState({ actor }, bundle) {
     );
   if (loops.length > 0)
     throw new BuildError(
-      `${loops.slice(0, LISTED_MAX).join(", ")}: this interval would not run between requests: use the manifest's \`schedules\`. If its work may be left out, add the comment \`// ${MARK}\` to its line.`,
+      `${loops.slice(0, LISTED_MAX).join(", ")}: this interval or loop would not run between requests: use the manifest's \`schedules\`, or remove it. If it belongs to a request, clear it when that request ends, or add the comment \`// ${MARK}\` to its line.`,
     );
   if (found.length === 0) return;
 

@@ -12,7 +12,9 @@ from .syntax import Program, name_of
 WAIT_S_MAX = 60
 # Constants can refer to constants, up to this depth.
 DEPTH_MAX = 12
-STARTERS = ("create_task", "ensure_future", "start_soon")
+STARTERS = "add_background_task add_task create_task ensure_future gather start_soon".split()
+# The decorators of fastapi-utils that start such a task.
+REPEATERS = ("repeat_at", "repeat_every")
 OPERATORS = {ast.Mult: operator.mul, ast.Add: operator.add, ast.Sub: operator.sub}
 
 
@@ -49,9 +51,45 @@ def is_late_timer(program: Program, node: ast.AST) -> bool:
     return False
 
 
-def _is_endless(loop: ast.While) -> bool:
-    ends = any(isinstance(node, ast.Break | ast.Return) for node in ast.walk(loop))
+def _is_endless(program: Program, loop: ast.While) -> bool:
+    """An exit in a handler of exceptions only answers a cancellation."""
+    exits = [node for node in ast.walk(loop) if isinstance(node, ast.Break | ast.Raise | ast.Return)]
+    ends = any(not isinstance(program.parents[node], ast.ExceptHandler) for node in exits)
     return isinstance(loop.test, ast.Constant) and not ends
+
+
+def _sleeping_loops(program: Program, task: ast.AST) -> list[ast.While]:
+    """The loops with a pause in the function of `task`, and in the functions that it awaits."""
+    functions = [program.value_of(task.func if isinstance(task, ast.Call) else task)]
+    loops: list[ast.While] = []
+
+    for function in functions:
+        for part in ast.walk(function) if isinstance(function, ast.AsyncFunctionDef) else []:
+            if isinstance(part, ast.Await) and isinstance(part.value, ast.Call):
+                awaited = program.value_of(part.value.func)
+                functions += [] if awaited in functions or loops else [awaited]
+            elif isinstance(part, ast.While):
+                names = set(map(name_of, ast.walk(part)))
+                loops += [part] if "sleep" in names or {"wait_for", "wait"} <= names else []
+    return loops
+
+
+def _has_no_owner(program: Program, start: ast.Call) -> bool:
+    """Whether the request keeps neither the handle of the task nor a group that owns the task."""
+    outer = list(program.above(start))
+    groups = [item.optional_vars for node in outer if isinstance(node, ast.AsyncWith) for item in node.items]
+    if isinstance(start.func, ast.Attribute) and name_of(start.func.value) in map(name_of, filter(None, groups)):
+        return False
+
+    match program.parents[start]:
+        case ast.Assign(targets=[ast.Name() as target]):
+            return any(
+                isinstance(program.parents[program.parents[one]], ast.Module) for one in program.bindings_of(target)
+            )
+        case ast.Assign(targets=[ast.Attribute(value=ast.Attribute(value=app, attr="state"))]):
+            return name_of(app) == "app"
+        case statement:
+            return isinstance(statement, ast.Expr)
 
 
 def is_background_loop(program: Program, node: ast.AST, is_top_level: Callable[[ast.AST], bool]) -> bool:
@@ -59,13 +97,11 @@ def is_background_loop(program: Program, node: ast.AST, is_top_level: Callable[[
 
     That is so if the top-level code or a lifespan starts it, or if nothing can end it.
     """
-    if not isinstance(node, ast.Call) or name_of(node.func) not in STARTERS or not node.args:
+    if not isinstance(node, ast.Call) or name_of(node.func) not in STARTERS:
+        return isinstance(node, ast.Call) and name_of(node.func) in REPEATERS
+    if isinstance(program.parents[node], ast.Await):
         return False
 
-    task = node.args[0]
-    function = program.value_of(task.func if isinstance(task, ast.Call) else task)
-    parts = ast.walk(function) if isinstance(function, ast.AsyncFunctionDef) else []
-    loops = [part for part in parts if isinstance(part, ast.While) and "sleep" in map(name_of, ast.walk(part))]
-
-    is_discarded = isinstance(program.parents[node], ast.Expr)
-    return bool(loops) and (is_top_level(node) or is_discarded and any(map(_is_endless, loops)))
+    loops = [loop for task in node.args for loop in _sleeping_loops(program, task)]
+    is_endless = any(_is_endless(program, loop) for loop in loops)
+    return bool(loops) and (is_top_level(node) or is_endless and _has_no_owner(program, node))

@@ -19,7 +19,7 @@ LISTED_MAX = 20
 OF_ELEMENTS = "append appendleft discard extend setdefault".split()
 CHANGING = [*OF_ELEMENTS, *"add clear insert pop popitem popleft remove update".split()]
 # Frameworks and Python itself call the functions with these names or decorators while an app starts or ends.
-OF_LIFE_CYCLE = "__init_subclass__ init_app lifespan on_event ready".split()
+OF_LIFE_CYCLE = "__init_subclass__ before_serving init_app lifespan on_event ready".split()
 ROUTES = "delete get patch post put route".split()
 
 
@@ -54,19 +54,19 @@ class TopLevel:
 
         for name, argument in [*((None, given) for given in call.args), *((k.arg, k.value) for k in call.keywords)]:
             if isinstance(passed := self._program.value_of(argument), Function):
-                self._known[passed] = name == "lifespan"
+                self._known[passed] = name == "lifespan" or name_of(call.func) == "add_event_handler"
             if name in ("on_startup", "on_shutdown"):
                 self._known |= {self._program.value_of(each): True for each in getattr(argument, "elts", [])}
 
     def _note_function(self, function: ast.FunctionDef | ast.AsyncFunctionDef, factory: str | None) -> None:
         decorators = set(map(name_of, function.decorator_list))
-        if function.name == factory or {function.name, *decorators} & set(OF_LIFE_CYCLE):
+        if decorators & set(ROUTES):
+            self._known[function] = False
+            self._known[self.runner_of(function)] = True
+        elif function.name == factory or {function.name, *decorators} & set(OF_LIFE_CYCLE):
             self._known[function] = True
         elif "model_validator" in decorators:
             self._calls[function] = self._calls[self._program.parents[function]]
-        elif decorators & set(ROUTES):
-            self._known[function] = False
-            self._known[self.runner_of(function)] = True
 
     def runner_of(self, node: ast.AST) -> ast.AST | None:
         """The function whose call runs `node`."""
@@ -185,8 +185,9 @@ def lost_state(
 
     def is_marked(node: ast.AST) -> bool:
         file, number = place_of(node)
-        before, line = [b"", *sources[file].splitlines()][number - 1 : number + 1]
-        return MARK.encode() in line or MARK.encode() in before and before.lstrip().startswith(b"#")
+        last = getattr(node, "end_lineno", number) if isinstance(node, ast.Call) else number
+        before, *lines = [b"", *sources[file].splitlines()][number - 1 : last + 1]
+        return MARK.encode() in b"".join(lines) or MARK.encode() in before and before.lstrip().startswith(b"#")
 
     found: dict[ast.AST, str] = {}
     for node in program.nodes:

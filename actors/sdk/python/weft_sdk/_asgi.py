@@ -158,6 +158,6 @@ def adapter(app: Callable[..., Any]) -> Callable[[Request, Writer], None]:
                 await _exchange(app, request, writer, state)
             finally:
                 if writer.has_started and not writer.is_open:
-                    await finish_work(earlier.untouched() if earlier else set())
+                    await finish_work(earlier.untouched if earlier else set)
 
     return lambda request, writer: run(serve(request, writer))

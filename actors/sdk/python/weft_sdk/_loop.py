@@ -127,26 +127,35 @@ def pending_work(loop: Any) -> set[object]:
     return asyncio.all_tasks(loop) | timers
 
 
+def _idle_tasks(loop: Any) -> set[Any]:
+    """The tasks that wait for another task, and neither for a timer nor for the host."""
+    busy = {None, *loop._selector.pollables, *(timer._args[0] for timer in loop._scheduled if _is_of_sleep(timer))}
+    tasks: set[Any] = asyncio.all_tasks(loop)
+    return {task for task in tasks if task._fut_waiter not in busy and not task._fut_waiter.done()}
+
+
 class EarlierWork:
     """The work that a lifespan has started. Its tasks usually never end."""
 
     def __init__(self, loop: Any) -> None:
+        self._loop = loop
         self._work = pending_work(loop)
-
-        busy = {None, *loop._selector.pollables, *(timer._args[0] for timer in loop._scheduled if _is_of_sleep(timer))}
-        tasks: set[Any] = asyncio.all_tasks(loop)
-        self._idle = {task: task._fut_waiter for task in tasks if task._fut_waiter not in busy}
+        self._idle = _idle_tasks(loop)
 
     def untouched(self) -> set[object]:
-        """Leaves out the tasks that the handler has woken, such as the reader of a queue."""
-        return self._work - {task for task, waiter in self._idle.items() if waiter.done()}
+        """Leaves out the tasks that the handler has woken, such as the reader of a queue, until they wait again."""
+        return self._work - (self._idle - _idle_tasks(self._loop))
 
 
-async def finish_work(earlier: set[object], limit_s: float = _AFTER_RESPONSE_S) -> None:
-    """Waits for the tasks and the timers that a handler has left. `earlier` has those that it has not started."""
+async def finish_work(earlier: Callable[[], set[object]] = set, limit_s: float = _AFTER_RESPONSE_S) -> None:
+    """Waits for the tasks and the timers that a handler has left. `earlier` returns those that it has not started."""
     loop: Any = asyncio.get_running_loop()
-    others = earlier | {asyncio.current_task()}
-    if pending_work(loop) <= others:
+    own = asyncio.current_task()
+
+    def has_work() -> bool:
+        return not pending_work(loop) <= earlier() | {own}
+
+    if not has_work():
         return
 
     deadline = loop.time() + limit_s
@@ -154,7 +163,7 @@ async def finish_work(earlier: set[object], limit_s: float = _AFTER_RESPONSE_S) 
 
     def ends_wait(timeout: float | None) -> bool:
         is_due = timeout is not None and loop.time() + timeout <= deadline
-        if (is_due or loop._selector.pollables) and not pending_work(loop) <= others:
+        if (is_due or loop._selector.pollables) and has_work():
             return False
 
         loop._selector.ends_wait = None
@@ -221,7 +230,7 @@ def run_handler(
         has_work = bool(pending_work(loop))
         respond(response, has_work)
         if has_work:
-            loop.run_until_complete(finish_work(set(), limit_s))
+            loop.run_until_complete(finish_work(limit_s=limit_s))
     finally:
         _close(loop)
 

@@ -377,9 +377,13 @@ mod tests {
             return false;
         }
         let _permit = admission.admit(true).await.unwrap();
-        sleep(delay).await;
-
         let mut computing = admission.count_computing(THREADS);
+        if !delay.is_zero() {
+            computing.end_turn(Duration::ZERO, false);
+            sleep(delay).await;
+            computing.wake();
+        }
+
         for left in (0..turns).rev() {
             let _thread = threads.acquire().await;
             sleep(TURN).await;

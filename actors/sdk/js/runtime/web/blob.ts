@@ -1,10 +1,14 @@
 // `Blob`, `File` and `FormData`. The engine's own blobs copy their bytes into up to twice as much memory, and these share them.
 import { define } from "../hooks.ts";
-import { INTERNAL, STATE, dictionary, expose, requireArguments, viewOf } from "./idl.ts";
+import { STATE, dictionary, expose, requireArguments, viewOf } from "./idl.ts";
 import { streamOfWhole } from "./streams.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
+type BlobState = { pieces: Bytes[]; size: number; type: string; name?: string; lastModified?: number };
 type Options = { type?: unknown; endings?: unknown; lastModified?: unknown };
+
+/** Pieces that are shorter on average are joined, because each one takes a write. */
+const PIECE_LEN_MIN = 16_384;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
@@ -12,49 +16,93 @@ const decoder = new TextDecoder();
 const textOf = (value: unknown): string => `${value}`.toWellFormed();
 const typeOf = (type: unknown = ""): string => (/^[ -~]*$/.test(`${type}`) ? `${type}`.toLowerCase() : "");
 
-function joined(parts: unknown, { endings }: Options): Bytes {
-  if (Object(parts) !== parts) throw new TypeError("the parts of a blob must be a list");
-  const pieces = [...(parts as unknown[])].map((part) => {
-    if (part instanceof Blob) return part[STATE].bytes;
-    return viewOf(part) ?? encoder.encode(endings === "native" ? `${part}`.replace(/\r\n?/g, "\n") : `${part}`);
-  });
+/** Whether any blob or form exists, so that `structuredClone` must look for them. */
+export let isInUse = false;
 
-  const whole = new Uint8Array(pieces.reduce((len, piece) => len + piece.length, 0));
+/** The state is not enumerable, so that no log shows the content of an upload. */
+function setState<T extends Blob | FormData>(owner: T, value: T[typeof STATE]): T {
+  isInUse = true;
+  return Object.defineProperty(owner, STATE, { value, writable: true });
+}
+
+/** The bytes of a blob, which nobody may change. Returns nothing if a subclass keeps its content elsewhere. */
+export const piecesOf = (blob: Blob): Bytes[] | undefined =>
+  blob.size === blob[STATE].size ? blob[STATE].pieces : undefined;
+
+function piecesOfPart(part: unknown, { endings }: Options): Bytes[] {
+  if (!(part instanceof Blob))
+    return [
+      viewOf(part)?.slice() ?? encoder.encode(endings === "native" ? `${part}`.replace(/\r\n?/g, "\n") : `${part}`),
+    ];
+
+  const pieces = piecesOf(part);
+  if (!pieces) throw new TypeError("this blob loads its content lazily: use `new File([await blob.bytes()], name)`");
+  return pieces;
+}
+
+function copyOf({ pieces, size }: BlobState): Bytes {
+  const whole = new Uint8Array(size);
   pieces.reduce((at, piece) => (whole.set(piece, at), at + piece.length), 0);
   return whole;
 }
 
+/** Gives a new blob its bytes without a copy. Nobody may change them afterwards. */
+export function sharing<T extends Blob>(blob: T, pieces: Bytes[]): T {
+  const state = Object.assign(blob[STATE], { pieces, size: pieces.reduce((len, piece) => len + piece.length, 0) });
+  if (pieces.length > 1 && state.size < pieces.length * PIECE_LEN_MIN) state.pieces = [copyOf(state)];
+  return blob;
+}
+
 export class Blob {
-  declare [STATE]: { bytes: Bytes; type: string; name?: string; lastModified?: number };
+  declare [STATE]: BlobState;
 
   constructor(parts: unknown = [], options?: Options) {
+    if (Object(parts) !== parts) throw new TypeError("the parts of a blob must be a list");
     const given = dictionary(options);
-    const bytes = parts === INTERNAL ? new Uint8Array() : joined(parts, given);
-    // The engine would clone a plain object without its state. It refuses to clone a `WeakSet`.
-    return Object.assign(Reflect.construct(WeakSet, [], new.target), { [STATE]: { bytes, type: typeOf(given.type) } });
+    setState<Blob>(this, { pieces: [], size: 0, type: typeOf(given.type) });
+    sharing(
+      this,
+      [...(parts as unknown[])].flatMap((part) => piecesOfPart(part, given)),
+    );
   }
 
   get size(): number {
-    return this[STATE].bytes.length;
+    return this[STATE].size;
   }
   get type(): string {
     return this[STATE].type;
   }
-  slice(start?: number, end?: number, type?: string): Blob {
-    return sharing(new Blob(INTERNAL, { type }), this[STATE].bytes.subarray(start, end));
+  slice(start = 0, end = Infinity, type?: string): Blob {
+    const { pieces, size } = this[STATE];
+    let [from, to] = [start, end].map((at) => Math.round(at) || 0).map((at) => (at < 0 ? size + at : at));
+
+    const parts = pieces.map((piece) => {
+      const part = piece.subarray(Math.max(from, 0), Math.max(to, 0));
+      [from, to] = [from - piece.length, to - piece.length];
+      return part;
+    });
+    return sharing(
+      new Blob([], { type }),
+      parts.filter((part) => part.length > 0),
+    );
   }
   stream(): ReadableStream<Bytes> {
-    const { bytes } = this[STATE];
-    return streamOfWhole(() => bytes.slice());
+    const state = this[STATE];
+    return streamOfWhole(() => copyOf(state));
   }
   async arrayBuffer(): Promise<ArrayBuffer> {
-    return this[STATE].bytes.slice().buffer;
+    return copyOf(this[STATE]).buffer;
   }
   async bytes(): Promise<Bytes> {
-    return this[STATE].bytes.slice();
+    return copyOf(this[STATE]);
   }
   async text(): Promise<string> {
-    return decoder.decode(this[STATE].bytes);
+    const { pieces } = this[STATE];
+    return decoder.decode(pieces.length === 1 ? pieces[0] : copyOf(this[STATE]));
+  }
+  [Symbol.for("nodejs.util.inspect.custom")](): object {
+    const { size, type, name, lastModified } = this[STATE];
+    return name === undefined ? { size, type } : { size, type, name, lastModified };
   }
 }
 
@@ -74,16 +122,9 @@ export class File extends Blob {
   }
 }
 
-/** Gives a new blob its `bytes` without a copy. Nobody may change them afterwards. */
-export function sharing<T extends Blob>(blob: T, bytes: Bytes): T {
-  blob[STATE].bytes = bytes;
-  return blob;
-}
-
-/** Returns a blob or a file with the same content, and with `name` if that is given. */
-export function cloneOf(blob: Blob, name = blob[STATE].name): Blob {
-  const { bytes, ...options } = blob[STATE];
-  return sharing(name === undefined ? new Blob(INTERNAL, options) : new File(INTERNAL, name, options), bytes);
+/** Turns the empty object that the engine has cloned from `blob` into a blob. */
+export function completeClone(clone: object, blob: Blob): void {
+  setState(Object.setPrototypeOf(clone, (blob instanceof File ? File : Blob).prototype), blob[STATE]);
 }
 
 type Entry = [name: string, value: string | File];
@@ -94,7 +135,7 @@ function entryOf(method: string, args: unknown[]): Entry {
 
   if (value instanceof File && filename === undefined) return [textOf(name), value];
   if (value instanceof Blob)
-    return [textOf(name), cloneOf(value, filename === undefined ? "blob" : `${filename}`) as File];
+    return [textOf(name), new File([value], filename === undefined ? "blob" : filename, value)];
   if (filename !== undefined) throw new TypeError(`${method} takes the name of a file only with a Blob`);
   return [textOf(name), textOf(value)];
 }
@@ -105,17 +146,20 @@ function named(form: FormData, name: unknown): Entry[] {
 }
 
 /** Sees the changes that are made meanwhile, as the standard requires. */
-function* iterate<T>(form: FormData, pick: (entry: Entry) => T): Generator<T> {
-  for (let at = 0; at < form[STATE].length; at++) yield pick(form[STATE][at]);
+function iterate<T>(form: FormData, pick: (entry: Entry) => T): IteratorObject<T> {
+  let at = 0;
+  const next = (): IteratorResult<T> =>
+    at < form[STATE].length ? { done: false, value: pick(form[STATE][at++]) } : { done: true, value: undefined };
+  return Iterator.from({ next });
 }
 
 export class FormData {
   declare [STATE]: Entry[];
-  declare [Symbol.iterator]: () => Generator<Entry>;
+  declare [Symbol.iterator]: () => IteratorObject<Entry>;
 
   constructor(element?: unknown) {
     if (element !== undefined) throw new TypeError("FormData takes no argument: use append()");
-    this[STATE] = [];
+    setState<FormData>(this, []);
   }
 
   append(...args: [name: string, value: string | Blob, filename?: string]): void {
@@ -144,13 +188,13 @@ export class FormData {
     if (typeof action !== "function") throw new TypeError("forEach needs a function");
     for (const [name, value] of iterate(this, (entry) => entry)) action.call(receiver, value, name, this);
   }
-  entries(): Generator<Entry> {
+  entries(): IteratorObject<Entry> {
     return iterate(this, (entry) => [entry[0], entry[1]]);
   }
-  keys(): Generator<string> {
+  keys(): IteratorObject<string> {
     return iterate(this, (entry) => entry[0]);
   }
-  values(): Generator<Entry[1]> {
+  values(): IteratorObject<Entry[1]> {
     return iterate(this, (entry) => entry[1]);
   }
 }

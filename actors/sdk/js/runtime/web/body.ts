@@ -1,10 +1,10 @@
 // The body of a request or a response. It becomes a stream only if the app asks for one, because streams are slow.
 import { IncomingBody, type OutgoingBody } from "../wasi/bodies.ts";
 import { defer } from "../wasi/loop.ts";
-import { Blob, FormData, sharing } from "./blob.ts";
+import { Blob, FormData, piecesOf, sharing } from "./blob.ts";
 import { encodeForm, parseForm } from "./form-data.ts";
 import { type Headers, add } from "./headers.ts";
-import { INTERNAL, STATE, viewOf } from "./idl.ts";
+import { STATE, viewOf } from "./idl.ts";
 import { givesPieces, isDisturbed, retire, streamFrom, streamOfWhole } from "./streams.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
@@ -206,7 +206,12 @@ export const encoded = (source: Source): Exclude<Source, string> =>
 /** Writes all of `source`, or as much as the receiver takes. The caller must finish or abort the body. */
 export async function writeAll(source: Source, to: OutgoingBody): Promise<void> {
   if (source instanceof IncomingBody) return to.copyFrom(source);
-  if (isWhole(source)) return to.write(await bytesOf(source));
+  if (isWhole(source)) {
+    const pieces = (source instanceof Blob && piecesOf(source)) || [await bytesOf(source)];
+    for (const piece of pieces) await to.write(piece);
+    return;
+  }
+
   const reader = source.getReader();
   const cancel = () => reader.cancel().catch(() => undefined);
   // A pending read must end too. The reactions to an aborted signal come first, while the stream still works.
@@ -258,7 +263,7 @@ export abstract class Body {
   }
   async blob(): Promise<Blob> {
     const bytes = await take(this);
-    return sharing(new Blob(INTERNAL, { type: this.headers.get("content-type") ?? "" }), bytes);
+    return sharing(new Blob([], { type: this.headers.get("content-type") ?? "" }), [bytes]);
   }
   async formData(): Promise<FormData> {
     return parseForm(await take(this), this.headers.get("content-type") ?? "");

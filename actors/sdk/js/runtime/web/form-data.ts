@@ -1,6 +1,5 @@
 // Reads and writes the bodies of forms.
 import { Blob, File, FormData, sharing } from "./blob.ts";
-import { INTERNAL } from "./idl.ts";
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -38,7 +37,7 @@ function append(form: FormData, head: string, content: Uint8Array<ArrayBuffer>):
   const encoded = names.get("filename*")?.match(/^utf-8'[^']*'(.*)$/i)?.[1];
   const filename = encoded === undefined ? names.get("filename") : decodeURIComponent(encoded);
   const type = header("content-type") ?? "text/plain";
-  const file = filename === undefined ? undefined : sharing(new File(INTERNAL, unescaped(filename), { type }), content);
+  const file = filename === undefined ? undefined : sharing(new File([], unescaped(filename), { type }), [content]);
   form.append(unescaped(names.get("name")!), file ?? decoder.decode(content));
 }
 

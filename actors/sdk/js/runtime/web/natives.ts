@@ -1,6 +1,6 @@
 // Corrects the web APIs that remain the engine's own, where they trap or differ from their standards.
 import { define } from "../hooks.ts";
-import { Blob, cloneOf } from "./blob.ts";
+import { Blob, completeClone, isInUse } from "./blob.ts";
 import { EventTarget } from "./events.ts";
 import { STATE } from "./idl.ts";
 
@@ -20,13 +20,30 @@ for (const convert of [atob, btoa]) {
   });
 }
 
+const partsOf = (value: object): unknown[] => (value instanceof Map ? [...value].flat() : [...(value as Set<unknown>)]);
+
+/** The engine takes an object of the SDK for a plain object, and makes an empty copy. */
+function completeCopies(original: unknown, copy: unknown): void {
+  const pairs = new Map([[copy, original]]) as Map<Record<string, unknown>, Record<string, unknown>>;
+  for (const [to, from] of pairs) {
+    if (Object(to) !== to || Object(from) !== from || ArrayBuffer.isView(to)) continue;
+
+    if (from instanceof Blob) completeClone(to, from);
+    else if (STATE in from) throw new DOMException("The object could not be cloned", "DataCloneError");
+    else {
+      const isList = to instanceof Map || to instanceof Set;
+      const [copies, originals] = isList ? [partsOf(to), partsOf(from)] : [to, from];
+      for (const key of Object.keys(copies)) pairs.set(Reflect.get(copies, key), Reflect.get(originals, key));
+    }
+  }
+}
+
 const clone = structuredClone;
 define(globalThis, "structuredClone", (...args: [unknown]) => {
-  if (args[0] instanceof Blob) return cloneOf(args[0]);
-  // The engine would take an object of the SDK for a plain object, and return an empty copy.
-  if (STATE in Object(args[0])) throw new DOMException("The object could not be cloned", "DataCloneError");
   try {
-    return clone(...args);
+    const copy = clone(...args);
+    if (isInUse || STATE in Object(args[0])) completeCopies(args[0], copy);
+    return copy;
   } catch (error) {
     throw error instanceof TypeError && /structured data/.test(error.message)
       ? new DOMException(error.message, "DataCloneError")

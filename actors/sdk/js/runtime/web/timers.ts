@@ -13,10 +13,14 @@ let lastId = 0;
 const early = new Map<number, () => void>();
 
 function startEarly(id: number, delayMs: number, repeats: boolean, fire: () => void): void {
-  const [{ place, isPackage }, error] = [caller(), tooEarly("timers with a delay")];
+  const { place, isPackage } = caller();
+  const error = repeats
+    ? new Error(
+        `${place}: this interval would not run between requests: use the manifest's \`schedules\`, or remove it`,
+      )
+    : tooEarly("timers with a delay");
   early.set(id, () => {
-    // tools/state.js has refused the project's own intervals, unless they are marked.
-    if (!hooks.hasFinished || !(isPackage || repeats || background.has(id))) throw error;
+    if (!hooks.hasFinished || !(isPackage || background.has(id))) throw error;
     console.warn(`warning: ${place}: this timer never fires, because top-level code runs during the build`);
   });
   let jobsLeft = JOBS_BEFORE_EARLY_TIMER;

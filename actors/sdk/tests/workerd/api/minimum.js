@@ -178,6 +178,12 @@ const uses = {
     (await file.stream().getReader().read()).value.fill(0);
     return [await blob.text(), await file.text(), file.name, file.type, file instanceof Blob];
   },
+  async blobsOfPieces() {
+    const parts = ["a", "b", "c"].map((letter) => new Blob([letter.repeat(20_000)]));
+    const blob = new Blob(parts);
+    const sent = await new Response(blob.slice(19_999, -19_999)).text();
+    return [blob.size, sent.length, sent.at(0), sent.at(-1), await blob.slice(39_999, 40_001).text()];
+  },
   async byteReaders({ request }) {
     const [reader, pieces] = [request.body.getReader({ mode: "byob" }), []];
     for (let next; !(next = await reader.read(new Uint8Array(3))).done;) pieces.push(hex(next.value));
