@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
@@ -38,8 +38,12 @@ const RESERVE_PER_THREAD: u32 = 16;
 const RESERVE_TIME: Duration = Duration::from_millis(300);
 /// [`Processors::cost_ns`] is an average over about this many calls.
 const AVERAGED_CALLS: u64 = 16;
-/// If no guest has computed for this long, the calls that run only wait, and the pause between starts shrinks.
-const QUIET: Duration = Duration::from_millis(250);
+/// The shortest time after which the pace is compared with the use of the threads.
+const REVIEW_MIN: Duration = Duration::from_millis(250);
+/// A review makes the pace at most this many times faster.
+const SPEED_UP_MAX: f64 = 8.0;
+/// A longer wait before a computation counts as this long.
+const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The guests of one actor that compute, and its calls that wait for them.
 #[derive(Default)]
@@ -53,8 +57,10 @@ pub(super) struct Processors {
     continued: AtomicU32,
     /// The time for which a recent call has computed.
     cost_ns: AtomicU64,
-    /// Whether a guest has computed since the last waiting call has started.
-    has_computed: AtomicBool,
+    /// The time for which a recent call has waited before it computed.
+    delay_ns: AtomicU64,
+    /// The time for which guests have computed since the last review.
+    computed_ns: AtomicU64,
     /// The first waiting call holds the lock, and the others follow in their order.
     pace: Mutex<Option<Pace>>,
     freed: Notify,
@@ -64,8 +70,8 @@ pub(super) struct Processors {
 struct Pace {
     /// When the last waiting call has started.
     started: Instant,
-    /// When a waiting call has last noticed a computation.
-    computed: Instant,
+    /// When the pace was last reviewed.
+    reviewed: Instant,
 }
 
 impl Processors {
@@ -79,7 +85,7 @@ impl Processors {
     /// Whether the calls wait before they compute, and the computing guests may have ended by then.
     fn needs_reserve(&self) -> bool {
         let (all, threads) = (self.all.load(SeqCst), self.threads.load(Relaxed));
-        self.continued.load(Relaxed) < CONTINUED_MAX / 4 * 3
+        self.delay() > TIMER_DELAY
             && all == self.short.load(SeqCst)
             && all < RESERVE_PER_THREAD * threads
             && self.cost() * all < RESERVE_TIME * threads
@@ -87,6 +93,10 @@ impl Processors {
 
     fn cost(&self) -> Duration {
         Duration::from_nanos(self.cost_ns.load(Relaxed))
+    }
+
+    fn delay(&self) -> Duration {
+        Duration::from_nanos(self.delay_ns.load(Relaxed))
     }
 
     /// The time between the starts of two waiting calls.
@@ -101,13 +111,25 @@ impl Processors {
     #[inline]
     pub(super) fn end_call(&self) {
         if self.waiting.load(Relaxed) > 0 {
-            self.fade_cost(AVERAGED_CALLS);
+            self.fade_cost();
         }
     }
 
-    fn fade_cost(&self, divisor: u64) {
+    fn fade_cost(&self) {
         self.cost_ns
-            .update(Relaxed, Relaxed, |cost| cost - cost / divisor);
+            .update(Relaxed, Relaxed, |cost| cost - cost / AVERAGED_CALLS);
+    }
+
+    /// Lowers the cost if the threads were mostly idle for `period`, because calls that keep waiting do not correct it.
+    fn review(&self, period: Duration) {
+        let threads = self.threads.load(Relaxed).max(1);
+        let computed = Duration::from_nanos(self.computed_ns.swap(0, Relaxed));
+
+        if self.all.load(SeqCst) <= threads {
+            let factor = (2 * computed).div_duration_f64(period * threads);
+            let cost = self.cost().mul_f64(factor.clamp(1.0 / SPEED_UP_MAX, 1.0));
+            self.cost_ns.store(nanos(cost), Relaxed);
+        }
     }
 
     /// Whether a guest that has just woken is likely to need more than one turn.
@@ -132,13 +154,21 @@ impl Processors {
             self.freed.notified().await;
         }
 
-        let (now, has_computed) = (Instant::now(), self.has_computed.swap(false, Relaxed));
-        let computed = pace.filter(|_| !has_computed).map_or(now, |pace| pace.computed);
-        if now - computed >= QUIET {
-            self.fade_cost(4);
-        }
+        // The calls of a period must have had the time to begin their computations.
+        let (now, period) = (Instant::now(), REVIEW_MIN.max(3 * self.delay()));
+        let reviewed = match *pace {
+            Some(Pace { reviewed, .. }) if now - reviewed < period => reviewed,
+            Some(Pace { reviewed, started }) if now - started < period => {
+                self.review(now - reviewed);
+                now
+            }
+            _ => {
+                self.computed_ns.store(0, Relaxed);
+                now
+            }
+        };
         let started = due.max(now - TIMER_DELAY);
-        *pace = Some(Pace { started, computed });
+        *pace = Some(Pace { started, reviewed });
     }
 }
 
@@ -187,6 +217,7 @@ impl Admission {
             streak: None,
             is_counted: false,
             total: Duration::ZERO,
+            waits_since: None,
         };
         computing.wake();
         computing
@@ -201,6 +232,8 @@ pub struct Computing {
     is_counted: bool,
     /// The processor time of all such streaks.
     total: Duration,
+    /// When the guest has first waited, until its first streak.
+    waits_since: Option<Instant>,
 }
 
 impl Computing {
@@ -213,18 +246,32 @@ impl Computing {
 
     /// Notes a turn that took the processor `time`, and whether the guest `continues` to compute.
     pub fn end_turn(&mut self, time: Duration, continues: bool) {
+        let processors = &self.admission.processors;
         if self.streak.is_none() {
-            self.admission.processors.note_first_turn(continues);
+            processors.note_first_turn(continues);
         }
+
+        if self.total.is_zero() && self.streak.is_none() {
+            if continues {
+                let waited = self.waits_since.map_or(Duration::ZERO, |since| since.elapsed());
+                let own = nanos(waited.min(DELAY_MAX));
+                processors
+                    .delay_ns
+                    .update(Relaxed, Relaxed, |delay| (3 * delay + own) / 4);
+            } else {
+                self.waits_since.get_or_insert_with(Instant::now);
+            }
+        }
+
         if continues || self.streak.is_some() {
             self.total += time;
+            processors.computed_ns.fetch_add(nanos(time), Relaxed);
         }
         if !continues {
             return self.release();
         }
 
         self.count();
-        self.admission.processors.has_computed.store(true, Relaxed);
         let before = self.streak.unwrap_or_default();
         self.streak = Some(before + time);
         if before < LONG && before + time >= LONG {
@@ -258,7 +305,7 @@ impl Drop for Computing {
         // While calls wait, the end of each call fades the average, so that calls which never compute count too.
         let processors = &self.admission.processors;
         if processors.waiting.load(Relaxed) == 0 {
-            processors.fade_cost(AVERAGED_CALLS);
+            processors.fade_cost();
         }
         let own = nanos(self.total.min(LONG));
         processors.cost_ns.fetch_add(own / AVERAGED_CALLS, Relaxed);
@@ -369,6 +416,24 @@ mod tests {
 
         let waits = (0..500).map(|_| admission.wait_for_processor(Duration::MAX));
         assert!(futures::future::join_all(waits).await.iter().all(Result::is_ok));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_of_calls_that_only_wait_starts_in_time_beside_a_few_computations() {
+        let admission = admission(1_000);
+        drop(guests(&admission, 50, 50 * TURN, true));
+        let computations = async {
+            loop {
+                drop(guests(&admission, 1, 10 * TURN, true));
+                sleep(100 * TURN).await;
+            }
+        };
+
+        let waits = (0..300).map(|_| admission.wait_for_processor(Duration::MAX));
+        tokio::select! {
+            started = futures::future::join_all(waits) => assert!(started.iter().all(Result::is_ok)),
+            () = computations => {}
+        }
     }
 
     /// Waits for `delay`, and then computes for `turns` on the simulated `threads`. Returns whether it was admitted.

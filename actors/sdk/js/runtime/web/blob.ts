@@ -1,6 +1,6 @@
 // `Blob`, `File` and `FormData`. The engine's own blobs copy their bytes into up to twice as much memory, and these share them.
 import { define } from "../hooks.ts";
-import { STATE, dictionary, expose, requireArguments, viewOf } from "./idl.ts";
+import { dictionary, expose, requireArguments, viewOf } from "./idl.ts";
 import { streamOfWhole } from "./streams.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
@@ -9,6 +9,9 @@ type Options = { type?: unknown; endings?: unknown; lastModified?: unknown };
 
 /** Pieces that are shorter on average are joined, because each one takes a write. */
 const PIECE_LEN_MIN = 16_384;
+
+/** It is not the key of the other classes, whose methods must not mistake a blob for their own object. */
+const STATE: unique symbol = Symbol("state");
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();

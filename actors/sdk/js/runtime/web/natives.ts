@@ -1,6 +1,6 @@
 // Corrects the web APIs that remain the engine's own, where they trap or differ from their standards.
 import { define } from "../hooks.ts";
-import { Blob, completeClone, isInUse } from "./blob.ts";
+import { Blob, FormData, completeClone, isInUse } from "./blob.ts";
 import { EventTarget } from "./events.ts";
 import { STATE } from "./idl.ts";
 
@@ -29,7 +29,8 @@ function completeCopies(original: unknown, copy: unknown): void {
     if (Object(to) !== to || Object(from) !== from || ArrayBuffer.isView(to)) continue;
 
     if (from instanceof Blob) completeClone(to, from);
-    else if (STATE in from) throw new DOMException("The object could not be cloned", "DataCloneError");
+    else if (STATE in from || from instanceof FormData)
+      throw new DOMException("The object could not be cloned", "DataCloneError");
     else {
       const isList = to instanceof Map || to instanceof Set;
       const [copies, originals] = isList ? [partsOf(to), partsOf(from)] : [to, from];
