@@ -28,8 +28,10 @@ const ALL_PER_THREAD: u32 = 4;
 const ALL_MIN: u32 = 8;
 /// The value of [`Processors::continued`] if all recent guests have needed more than one turn.
 const CONTINUED_MAX: u32 = 256;
-/// Timers are this late, so a call may make up for that much of the previous call's pause.
-const TIMER_DELAY: Duration = Duration::from_millis(5);
+/// Timers are late on a busy machine, so the calls may make up for this much of earlier pauses.
+const CATCH_UP_MAX: Duration = Duration::from_millis(50);
+/// A shorter wait before a computation does not count.
+const DELAY_MIN: Duration = Duration::from_millis(5);
 /// With one computing guest for each thread, the pause between starts matches their cost. This many more double the pause.
 const DOUBLING_PER_THREAD: u32 = 8;
 /// If calls wait before they compute, this many short computations for each thread may bridge the gaps between their arrivals.
@@ -85,7 +87,7 @@ impl Processors {
     /// Whether the calls wait before they compute, and the computing guests may have ended by then.
     fn needs_reserve(&self) -> bool {
         let (all, threads) = (self.all.load(SeqCst), self.threads.load(Relaxed));
-        self.delay() > TIMER_DELAY
+        self.delay() > DELAY_MIN
             && all == self.short.load(SeqCst)
             && all < RESERVE_PER_THREAD * threads
             && self.cost() * all < RESERVE_TIME * threads
@@ -154,6 +156,11 @@ impl Processors {
             self.freed.notified().await;
         }
 
+        // Calls that compute at once are held back by their count, so the pause need not last.
+        if self.delay() <= DELAY_MIN {
+            self.fade_cost();
+        }
+
         // The calls of a period must have had the time to begin their computations.
         let (now, period) = (Instant::now(), REVIEW_MIN.max(3 * self.delay()));
         let reviewed = match *pace {
@@ -167,7 +174,7 @@ impl Processors {
                 now
             }
         };
-        let started = due.max(now - TIMER_DELAY);
+        let started = due.max(now - CATCH_UP_MAX);
         *pace = Some(Pace { started, reviewed });
     }
 }

@@ -219,7 +219,7 @@ async fn reservation_larger_than_the_pool_is_reduced_and_reported() {
 async fn no_call_is_rejected_while_the_pool_grows() {
     // Each request holds two instances, so these are more than the pool has at the start.
     const REQUESTS: u64 = 200;
-    let limits = "concurrency: 1000, timeout: 60s";
+    let limits = "concurrency: 1000, timeout: 60s, ignoreClientAbort: false";
     let weft = Weft::app(&calls(limits, limits), &["--instances", "2000"]);
     let all_run = wait_for(&weft, "callee", REQUESTS, 0).shared();
     join_all((0..REQUESTS).map(|_| leave(&weft, "/wait?ms=60000", all_run.clone()))).await;
