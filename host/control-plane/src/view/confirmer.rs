@@ -1,4 +1,4 @@
-//! What a host knows about its confirmation. The mesh finds the proofs, and the reconciler confirms the host with them.
+//! The state of a host's confirmation. The mesh finds the proofs, and the reconciler confirms the host with them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

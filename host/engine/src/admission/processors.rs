@@ -61,7 +61,7 @@ pub(super) struct Processors {
     cost_ns: AtomicU64,
     /// The time for which a recent call has waited before it computed.
     delay_ns: AtomicU64,
-    /// The time for which guests have computed since the last review.
+    /// The time for which guests have computed in the current period.
     computed_ns: AtomicU64,
     /// The first waiting call holds the lock, and the others follow in their order.
     pace: Mutex<Option<Pace>>,
@@ -72,7 +72,7 @@ pub(super) struct Processors {
 struct Pace {
     /// When the last waiting call has started.
     started: Instant,
-    /// When the pace was last reviewed.
+    /// The beginning of the current period.
     reviewed: Instant,
 }
 
